@@ -89,8 +89,17 @@ impl<W: Write> SnapshotWriter<W> {
 
     fn write_buffered(&mut self) -> io::Result<()> {
         self.buffered = 0;
-        let blocks = std::mem::take(&mut self.blocks);
-        blocks.into_iter().try_for_each(|((db, hidden), keys)| self.write_block(db, &keys, hidden))
+        let mut last = None;
+        for ((db, hidden), mut keys) in std::mem::take(&mut self.blocks) {
+            if !keys.is_empty() {
+                self.write_block(db, &keys, hidden)?;
+                keys.clear();
+                last = Some(((db, hidden), keys));
+            }
+        }
+        // A full cache would fill a freed buffer's memory, and then evict in a burst for the next.
+        self.blocks.extend(last);
+        Ok(())
     }
 
     fn write_block(&mut self, db: usize, keys: &[u8], hidden: bool) -> io::Result<()> {

@@ -35,17 +35,19 @@ pub(crate) fn waits(command: KeyspaceCommand, args: Args<'_>, settings: &Setting
     let mode = args.get(1);
     let flushes = matches!(command, C::FlushAll | C::FlushDb);
     let sync = mode.map_or(!settings.lazy_user_flush, |mode| mode.eq_ignore_ascii_case(b"sync"));
-    flushes && sync && engine.lazyfree().pending > 0
+    flushes && sync && (is_held_by_snapshot(engine) || engine.lazyfree().pending > 0)
+}
+
+fn is_held_by_snapshot(engine: &Engine) -> bool {
+    engine.snapshot_backlog().is_some_and(|backlog| backlog.has_detached)
 }
 
 /// A command on whole databases has run. If it removed their keys, slots that move do so no more.
 /// As in Redis, a node with save points stores a FLUSHALL before it answers.
 pub(crate) fn note(command: KeyspaceCommand, node: &Node, client: &Client) {
     use KeyspaceCommand as C;
-    if matches!(command, C::FlushAll | C::FlushDb | C::SwapDb) {
-        node.snapshots.note_copied();
-    }
     if command == C::FlushAll && !node.config.settings().save_points.is_empty() {
+        node.snapshots.hurry();
         client.unsaved_flush.store(node.effects.disk.note_flush(), Ordering::Relaxed);
     }
     if matches!(command, C::FlushAll | C::FlushDb)
@@ -93,6 +95,9 @@ pub(super) async fn drop_cluster_indexes(
 
 /// Waits until what waits now is free.
 pub(super) async fn wait(engine: &Engine, freeing: &Freeing) {
+    while is_held_by_snapshot(engine) {
+        sleep(PAUSE).await;
+    }
     let debt = engine.debt();
     freeing.wake();
     while !engine.is_paid(debt) {

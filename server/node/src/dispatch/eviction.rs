@@ -6,6 +6,7 @@
 //! (`expiry`): what a command made of data that was there already, and what a lower limit leaves over.
 //!
 //! Memory that large values held comes back in pieces, and what is on its way back counts as evicted: no more goes for it.
+//! The same holds for what a running snapshot is about to free.
 //!
 //! With rules per database, a writer first keeps its own database within its limit. A full node then evicts from the database
 //! that is furthest above its reservation. Unused reservations are lent only to databases that evict, which can give them back.
@@ -29,7 +30,7 @@ use super::env::Env;
 use super::refusal::{Full, Refusal};
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
-use crate::state::memory_wait::MemoryWait;
+use crate::state::memory_wait::{self, MemoryWait};
 use crate::state::session::Session;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{compression, headroom};
@@ -40,6 +41,9 @@ const RETRY_AFTER: u64 = 100;
 /// How many keys any command evicts at most.
 const SHARE: usize = 32;
 
+/// The same during a snapshot, when each key may have to be copied first.
+const SNAPSHOT_SHARE: usize = 2;
+
 /// For so many bytes of its own, a command evicts one more: keys take more than that.
 const BYTES_PER_KEY: usize = 32;
 
@@ -48,7 +52,8 @@ pub(super) const FREED_AT_ONCE: usize = 64;
 
 /// How many keys that command has to evict at most.
 fn share(args: Args<'_>) -> usize {
-    SHARE + args.iter().map(<[u8]>::len).sum::<usize>() / BYTES_PER_KEY
+    let least = if nuthatch_engine::snapshot_bytes() == 0 { SHARE } else { SNAPSHOT_SHARE };
+    least + args.iter().map(<[u8]>::len).sum::<usize>() / BYTES_PER_KEY
 }
 
 /// Makes room for a request that adds data to a database.
@@ -98,6 +103,15 @@ pub(super) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<b
         return Ok(true);
     }
     session.client.spend(usize::MAX);
+    // During a snapshot, eviction may have to wait for the disk.
+    if nuthatch_engine::snapshot_bytes() > 0
+        && BUDGET.process_limit().is_some()
+        && session.memory_wait.demand() == memory_wait::Demand::None
+        && !headroom::can_allocate(bytes)
+    {
+        session.memory_wait.set_demand(memory_wait::Demand::Asked(bytes));
+        return Ok(false);
+    }
     let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
     if headroom::can_allocate(bytes) || (may_evict && headroom::obtain(bytes)) {
         Ok(true)
@@ -284,6 +298,9 @@ impl EngineSide {
             if self.settings.service.evicts && engine.lazyfree().pending > 0 {
                 engine.reclaim(FREED_AT_ONCE);
                 continue;
+            }
+            if engine.is_followed() && thread.node.snapshots.defers_eviction(&self.settings) {
+                break;
             }
             match self.evict_any(thread, now) {
                 Evicted::Key => {}

@@ -50,6 +50,10 @@ async fn evict_excess(thread: &Thread) {
 
 /// Waits until a deferred request has its reservation, or else for the controller's next step.
 pub(crate) async fn wait(thread: &Thread, session: &Session) {
+    // A wait for the disk would keep the controller spinning.
+    if thread.node.snapshots.is_congested() || thread.node.snapshots.is_freeing() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     let mut demand = session.memory_wait.demand();
     if !matches!(demand, Demand::Asked(_)) {
         evict_excess(thread).await;
@@ -103,7 +107,7 @@ impl Beside {
             if evicted != Evicted::Key || !BUDGET.is_above_limit(0, 0) || !may_evict_now() {
                 break;
             }
-            if node.engine.reclaim(FREED_AT_ONCE) == 0 {
+            if node.engine.reclaim(FREED_AT_ONCE) == 0 && !node.snapshots.is_freeing() {
                 evicted = self.side.evict_any(thread, now);
             }
         }

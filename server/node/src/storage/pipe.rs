@@ -80,12 +80,12 @@ impl Drop for Piece {
 }
 
 impl Gauge {
-    /// Waits until little is queued, nothing is left to copy, or `check` fails.
-    pub(super) fn wait(&self, is_copied: &AtomicBool, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    /// Waits until little is queued, the snapshot is hurried, or `check` fails.
+    pub(super) fn wait(&self, is_hurried: &AtomicBool, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
         loop {
             check()?;
             let mut queued = self.queued.lock();
-            if *queued <= QUEUED_MAX || is_copied.load(Ordering::Relaxed) {
+            if *queued <= QUEUED_MAX || is_hurried.load(Ordering::Relaxed) {
                 return Ok(());
             }
             self.fell.wait_for(&mut queued, ABORT_CHECK);

@@ -10,9 +10,11 @@ mod sink;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::{ProcessState, Share};
+use nuthatch_config::Settings;
 use nuthatch_engine::internal::INDEXES_FIELD;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, Outline, snapshot_bytes};
@@ -28,6 +30,7 @@ use super::pipe::Pipe;
 use super::stream_position;
 use crate::effects::feed::backlog;
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
 /// About what a snapshot's thread, buffers and pipe take.
@@ -103,8 +106,10 @@ pub(crate) struct Snapshots {
     stopping: watch::Receiver<bool>,
     has_stopped: AtomicBool,
     running: Mutex<()>,
-    /// The running snapshot has all its keys already.
-    is_copied: AtomicBool,
+    /// A client waits for the next snapshot.
+    is_hurried: AtomicBool,
+    /// The memory of the running snapshot's spool.
+    spooled: Arc<AtomicUsize>,
     pub(crate) progress: Mutex<Progress>,
 }
 
@@ -115,7 +120,8 @@ impl Snapshots {
             stopping,
             has_stopped: AtomicBool::new(false),
             running: Mutex::new(()),
-            is_copied: AtomicBool::new(false),
+            is_hurried: AtomicBool::new(false),
+            spooled: Arc::default(),
             progress: Mutex::default(),
         }
     }
@@ -125,10 +131,56 @@ impl Snapshots {
         self.running.lock()
     }
 
-    /// A command on whole databases has copied the rest of the running snapshot, so waiting for its reader saves no memory.
+    /// Has the running snapshot buffer what its replica has not read, because a client waits for the next one.
     /// The caller still holds its execution guard.
-    pub(crate) fn note_copied(&self) {
-        self.is_copied.store(true, Ordering::Relaxed);
+    pub(crate) fn hurry(&self) {
+        self.is_hurried.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the running snapshot is about to free keys that were flushed or removed.
+    pub(crate) fn is_freeing(&self) -> bool {
+        self.engine.snapshot_backlog().is_some_and(|backlog| backlog.has_detached)
+    }
+
+    /// Whether keys change faster than even the scratch file takes their copies.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.engine.snapshot_backlog().is_some_and(|backlog| backlog.bytes > sink::backlog_max())
+    }
+
+    /// Whether a write must wait for memory that the running snapshot holds.
+    #[cold]
+    pub(crate) fn defers_writes(&self, settings: &Settings, adds_data: bool) -> bool {
+        let Some(backlog) = self.engine.snapshot_backlog() else { return false };
+        if backlog.bytes > sink::backlog_max() {
+            // Far from the limits, the backlog may grow.
+            let spare = BUDGET.data_limit(settings.maxmemory).saturating_sub(BUDGET.data());
+            if backlog.bytes as u64 > Share::SmallRequests.of(spare) {
+                return true;
+            }
+        }
+        if !adds_data || !backlog.has_detached {
+            return false;
+        }
+        let limit = BUDGET.data_limit(settings.maxmemory);
+        let overshoot = if settings.service.evicts { Share::Overshoot.of(limit) } else { 0 };
+        // Compaction cannot move those keys, so writers leave what is above the target to the snapshot and to reads.
+        BUDGET.data() > limit.saturating_add(overshoot) || BUDGET.above_target(0) > 0
+    }
+
+    /// Whether the excess over the limit is memory that the running snapshot will give back. Evicting an unsaved key for the
+    /// snapshot's queues would only lengthen them, so they borrow the distance to the controller's target.
+    #[cold]
+    pub(crate) fn defers_eviction(&self, settings: &Settings) -> bool {
+        let Some(backlog) = self.engine.snapshot_backlog() else { return false };
+        if backlog.has_detached || backlog.bytes > sink::backlog_max() {
+            return true;
+        }
+        let queued = backlog.bytes + self.spooled.load(Ordering::Relaxed).min(sink::spooled_max());
+        let limit = BUDGET.data_limit(settings.maxmemory);
+        limit != settings.maxmemory
+            && BUDGET.data() < limit.saturating_add(queued as u64)
+            && !BUDGET.has_unmet_demand()
+            && BUDGET.process_state() != ProcessState::Evicting
     }
 
     /// Allows the last snapshots, after the node's other threads have stopped.
@@ -171,7 +223,7 @@ impl Snapshots {
         check: impl Fn() -> io::Result<()>,
     ) -> io::Result<()> {
         let gauge = Arc::clone(&pipe.gauge);
-        let pace = |_: &Sink| gauge.wait(&self.is_copied, || self.still_wanted().and_then(|()| check()));
+        let pace = |_: &Sink| gauge.wait(&self.is_hurried, || self.still_wanted().and_then(|()| check()));
         self.write(pipe, directory, at_the_moment, pace)?.finish().map(drop)
     }
 
@@ -192,14 +244,14 @@ impl Snapshots {
         let mut begun = None;
         let mut databases = Vec::new();
         self.engine.stand_still(|| {
-            self.is_copied.store(false, Ordering::Relaxed);
+            self.is_hurried.store(false, Ordering::Relaxed);
             let contents =
                 Arc::new(Contents { history_time: self.engine.history_time(), ..at_the_moment()? });
             let includes = |slot| contents.position.is_some() || !contents.hides(slot);
             self.engine.begin_snapshot(includes, |outline| {
                 self.progress.lock().keys = outline.keys();
                 databases.extend(outline.databases.iter().map(|size| size.db));
-                let sink = Arc::new(Sink::new(Arc::clone(&contents), directory));
+                let sink = Arc::new(Sink::new(Arc::clone(&contents), directory, Arc::clone(&self.spooled)));
                 begun = Some((Arc::clone(&sink), begin(file, outline, &contents)));
                 sink
             });
@@ -214,7 +266,8 @@ impl Snapshots {
             yield_core(&mut yield_at);
             self.still_wanted().and_then(|()| pace(&sink))
         };
-        let written = writer.and_then(|mut writer| {
+        let written = sink.with_drainer(&self.engine, || {
+            let mut writer = writer?;
             for slot in Slot::all() {
                 self.engine.copy_slot_paced(slot, || sink.write_to(&mut writer, &mut step))?;
                 let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();

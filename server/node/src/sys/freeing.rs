@@ -74,7 +74,12 @@ impl Freeing {
                 let is_releasing = garbage.release();
                 // It is woken far more often where much is deleted.
                 let is_period_over = looked.elapsed() >= PERIOD;
-                let mut pause = reclaimer.step(&engine, is_period_over, is_freeing);
+                // A snapshot frees flushed keys itself, at the pace of its disk.
+                let awaits_snapshot = engine.snapshot_backlog().is_some_and(|backlog| backlog.has_detached);
+                let mut pause = reclaimer.step(&engine, is_period_over, is_freeing || awaits_snapshot);
+                if awaits_snapshot {
+                    pause = SLICE;
+                }
                 if is_period_over {
                     looked = clock::monotonic();
                 }

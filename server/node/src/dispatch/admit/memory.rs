@@ -78,10 +78,19 @@ pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) ->
     {
         return Ok(false);
     }
+    // A large request does not come to `must_wait`. Deferring it makes a copy.
+    if needed >= headroom::LARGE
+        && command.spec.flags.contains(Flags::DENYOOM)
+        && env.thread.node.snapshots.defers_writes(&env.thread.node.config.settings(), true)
+        && needed < headroom::available() / 2
+    {
+        return Ok(false);
+    }
     eviction::obtain(env, session, needed)
 }
 
-/// Whether a client's command must wait for the memory controller. Logins, deletions and commands about the node never do.
+/// Whether a client's command must wait for the memory controller or a snapshot. Logins and commands about the node never do.
+/// Deletions wait only for a snapshot, which copies what they delete.
 #[inline]
 pub(in crate::dispatch) fn must_wait(
     env: &Env<'_>,
@@ -105,13 +114,17 @@ pub(in crate::dispatch) fn must_wait(
             return true;
         }
         let node = &env.thread.node;
+        if node.engine.is_followed() && node.snapshots.defers_writes(&side.settings, true) {
+            return true;
+        }
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
         return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args, &session.memory_wait);
     }
-    flags.contains(Flags::READONLY)
-        && BUDGET.admit(false) == Admission::Wait
-        && !session.memory_wait.has_timed_out()
+    if flags.contains(Flags::READONLY) {
+        return BUDGET.admit(false) == Admission::Wait && !session.memory_wait.has_timed_out();
+    }
+    flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
 }
 
 /// Whether a command may have a large reply, and cannot be repeated once it knows.

@@ -1,31 +1,47 @@
 //! Takes the keys of a running snapshot from any thread, and keeps them within the memory limit until they are written.
+//!
+//! The thread that writes the snapshot may wait long for a disk or a replica. So a second one moves the engine's backlog to the
+//! spool, and commands touch no file. If that falls behind too, [writes are deferred](super::Snapshots::defers_writes).
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
 
 use nuthatch_budget::Share;
-use nuthatch_engine::internal::PartSink;
-use nuthatch_engine::{SnapshotSink, TimeShift};
+use nuthatch_engine::internal::{PartSink, SnapshotBacklog};
+use nuthatch_engine::{Engine, SnapshotSink, TimeShift};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{SnapshotWriter, Spool};
 use parking_lot::Mutex;
 
-use super::Contents;
-use crate::sys::headroom;
+use super::{Contents, yield_core};
 use crate::sys::memory::{BUDGET, Exempt};
+use crate::sys::{clock, headroom, slabs};
 
-/// The most that the engine's queue and the spool each hold.
-fn queued_max() -> usize {
+/// The most that the spool holds in memory.
+pub(super) fn spooled_max() -> usize {
     BUDGET.share(Share::Margin).min(32 << 20)
 }
+
+/// Writes wait while the engine's backlog is larger.
+pub(super) fn backlog_max() -> usize {
+    BUDGET.share(Share::Margin).clamp(1 << 20, 16 << 20)
+}
+
+/// The backlog for which the second thread is woken.
+const DRAIN_FROM: usize = 512 * 1024;
 
 pub(super) struct Sink {
     pub(super) contents: Arc<Contents>,
     pub(super) spool: Spool,
     /// For the spool's memory.
     exempt: Mutex<Exempt>,
+    /// The same number, for threads that must not wait for the spool's lock.
+    spooled: Arc<AtomicUsize>,
+    /// The thread that moves the engine's backlog to the spool, until it is to end.
+    drainer: Mutex<Option<Thread>>,
     /// The spool has overflowed into memory, for which keys have yet to be evicted.
     lacks_memory: AtomicBool,
     /// Why keys were left out.
@@ -34,13 +50,54 @@ pub(super) struct Sink {
 
 impl Sink {
     /// What does not fit in memory waits in `directory`.
-    pub(super) fn new(contents: Arc<Contents>, directory: &Path) -> Self {
+    pub(super) fn new(contents: Arc<Contents>, directory: &Path, spooled: Arc<AtomicUsize>) -> Self {
         Self {
             contents,
-            spool: Spool::new(directory.to_owned(), queued_max()),
+            spool: Spool::new(directory.to_owned(), spooled_max()),
+            spooled,
+            drainer: Mutex::new(None),
             exempt: Mutex::new(Exempt::new(0)),
             lacks_memory: AtomicBool::new(false),
             failure: OnceLock::new(),
+        }
+    }
+
+    /// Runs `write` while a second thread drains the engine's backlog.
+    pub(super) fn with_drainer<R>(
+        &self,
+        engine: &Engine,
+        write: impl FnOnce() -> io::Result<R>,
+    ) -> io::Result<R> {
+        /// Ends the thread also after a panic, because the scope waits for it.
+        struct Stop<'a>(&'a Sink);
+
+        impl Drop for Stop<'_> {
+            fn drop(&mut self) {
+                if let Some(thread) = self.0.drainer.lock().take() {
+                    thread.unpark();
+                }
+            }
+        }
+
+        thread::scope(|scope| {
+            let _stop = Stop(self);
+            let mut drainer = self.drainer.lock();
+            let builder = thread::Builder::new().name("nuthatch-spool".to_owned());
+            *drainer = Some(builder.spawn_scoped(scope, || self.drain(engine))?.thread().clone());
+            drop(drainer);
+            write()
+        })
+    }
+
+    fn drain(&self, engine: &Engine) {
+        let mut yield_at = clock::monotonic();
+        while self.drainer.lock().is_some() {
+            if engine.drain_snapshot() {
+                yield_core(&mut yield_at);
+            } else {
+                slabs::flush_cache();
+                thread::park();
+            }
         }
     }
 
@@ -65,7 +122,10 @@ impl Sink {
     }
 
     fn count_memory(&self) {
-        self.exempt.lock().resize(self.spool.memory());
+        let mut exempt = self.exempt.lock();
+        let bytes = self.spool.memory();
+        exempt.resize(bytes);
+        self.spooled.store(bytes, Ordering::Relaxed);
     }
 
     fn add(&self, add: impl FnOnce(&Spool)) {
@@ -98,8 +158,19 @@ impl SnapshotSink for Sink {
         false
     }
 
-    fn backlog_max(&self) -> usize {
-        queued_max()
+    /// Work that cannot be deferred takes free memory before it blocks its thread.
+    fn may_queue(&self, queued: usize) -> bool {
+        queued <= 2 * backlog_max()
+            || (queued < headroom::available() / 2
+                && (queued as u64) < Share::Clients.of(BUDGET.limits().lowest()))
+    }
+
+    fn note_backlog(&self, backlog: SnapshotBacklog) {
+        if (backlog.has_detached || backlog.bytes > DRAIN_FROM)
+            && let Some(thread) = &*self.drainer.lock()
+        {
+            thread.unpark();
+        }
     }
 
     fn time_shift(&self) -> TimeShift {
