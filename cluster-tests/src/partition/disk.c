@@ -1,5 +1,6 @@
 /* Has a process' disk fail: while the file that DISK_FAULT names says "full", writes to files end with ENOSPC; while it says
  * "sync", syncs end with EIO, and while it says "late", they take their time. A server is started with it as LD_PRELOAD; see nemesis/disks.rs.
+ * While it says "hang", writes at an offset do not return.
  *
  * What it refuses of the file DISK_FILE it notes by making the file DISK_REFUSED: whoever was refused that must not go on.
  *
@@ -95,6 +96,7 @@ int fsync(int file) { return sync_or_fail("fsync", file); }
 int fdatasync(int file) { return sync_or_fail("fdatasync", file); }
 
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+  while (fault() == 'h') usleep(LATE);
   if (fault() == 'f') return refuse(file, ENOSPC);
   ssize_t (*real)(int, const void *, size_t, off64_t) =
       (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");

@@ -97,19 +97,26 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
     }
 }
 
+/// Returns the file that names the fault.
 #[cfg(target_os = "linux")]
-#[test]
-fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
-    let mut server = logging(&["--appendfsync", "always"]);
+pub(crate) fn restart_with_faulty_disk(server: &mut Server) -> std::path::PathBuf {
     let (library, fault) = (server.dir().join("disk.so"), server.dir().join("fault"));
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/src/partition/disk.c");
     let built = std::process::Command::new("cc")
         .args(["-shared", "-fPIC", source, "-ldl", "-o"])
         .arg(&library)
         .status();
-    assert!(built.unwrap().success());
-    server.restart_with("LD_PRELOAD", library.to_str().unwrap());
-    server.restart_with("DISK_FAULT", fault.to_str().unwrap());
+    assert!(built.expect("a C compiler").success());
+    server.restart_with("LD_PRELOAD", library.to_str().expect("a UTF-8 path"));
+    server.restart_with("DISK_FAULT", fault.to_str().expect("a UTF-8 path"));
+    fault
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
+    let mut server = logging(&["--appendfsync", "always"]);
+    let fault = restart_with_faulty_disk(&mut server);
     server.ok("SET kept 1");
     fs::write(&fault, "sync").unwrap();
     server.refuses("SET uncertain 1", "UNCERTAIN");
