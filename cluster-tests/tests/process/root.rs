@@ -50,7 +50,11 @@ mod search;
 mod sentinel;
 mod service;
 mod single_layout;
+mod slow_commands;
+#[cfg(target_os = "linux")]
+mod slow_snapshots;
 mod snapshot_memory;
+mod stalls;
 mod standby;
 mod standby_cli;
 mod standby_roles;
