@@ -72,7 +72,7 @@ fn a_series_of_slow_commands_starves_neither_their_slot_nor_the_global_lock() {
     let server = Server::standalone(SERVER, &["--io-threads", "4"]);
     let [mut slow, mut client] = [(); 2].map(|()| server.connect());
     slow.run("SETRANGE text 2000 x");
-    for request in ["STRLEN text", "SAVE", "FLUSHALL"] {
+    for request in ["STRLEN text", "EVAL \"return redis.call('STRLEN', 'text')\" 0", "SAVE", "FLUSHALL"] {
         slow.send("LCS text text LEN\r\n".repeat(4));
         assert_eq!(slow.reply(), ":2001");
         client.send_line(request);

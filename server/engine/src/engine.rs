@@ -344,8 +344,8 @@ impl Engine {
         cx.sink().join();
         for db in databases.filter(|&db| self.databases.existing(db).is_some()) {
             let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
-            let tables = self.slots(db).filter_map(remove).map(|removed| removed.table).collect();
-            self.hash.reclaim.tables(tables);
+            let tables = self.slots(db).filter_map(remove).map(|removed| removed.table);
+            self.hash.reclaim.tables(tables.filter(|table| table.len() > 0).collect());
             self.hash.compression.reset(db);
         }
         cx.sink().part();

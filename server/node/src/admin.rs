@@ -341,6 +341,7 @@ pub(crate) async fn wait(
         | Deferral::Conflict(_)
         | Deferral::Draining
         | Deferral::Interpreter
+        | Deferral::OtherKeys
         | Deferral::Script
         | Deferral::Migrate
         | Deferral::Step

@@ -23,6 +23,13 @@ fn visited() -> usize {
     if cfg!(debug_assertions) { VISITED.get() } else { 0 }
 }
 
+/// Exempts work from the bound of the running step.
+pub(crate) fn uncounted(work: impl FnOnce()) {
+    let before = visited();
+    work();
+    VISITED.set(before);
+}
+
 /// Work under one lock or between two yields. It ends when it is dropped.
 #[derive(Debug)]
 #[must_use]

@@ -18,7 +18,7 @@ use crate::store::slot::Place;
 #[derive(Clone, Copy)]
 enum Reporting {
     Blocking,
-    /// Within [`Engine::report_unless_busy`].
+    /// Within [`Engine::report`].
     Complete,
     /// There, after it has left out this slot.
     Incomplete(Place),
@@ -108,9 +108,12 @@ impl Engine {
         Some(slot)
     }
 
-    /// Runs a report on many slots, such as DBSIZE or INFO, without blocking on a busy one. It must be safe to repeat.
+    /// Runs a report on many slots, such as DBSIZE or INFO. It must be safe to repeat.
     #[doc(hidden)]
-    pub fn report_unless_busy<R>(&self, report: impl FnOnce() -> R) -> Result<R, Conflict> {
+    pub fn report<R>(&self, on_busy: OnBusy, report: impl FnOnce() -> R) -> Result<R, Conflict> {
+        if on_busy == OnBusy::Wait {
+            return Ok(report());
+        }
         let outer = REPORTING.replace(Reporting::Complete);
         let result = report();
         match REPORTING.replace(outer) {
@@ -119,7 +122,7 @@ impl Engine {
         }
     }
 
-    /// None if the database was never used, or if [`Self::report_unless_busy`] is going to fail.
+    /// None if the database was never used, or if [`Self::report`] is going to fail.
     pub(crate) fn lock_to_report(&self, place: Place) -> Option<Guard<'_>> {
         let cell = self.existing_slot(place)?;
         let slot = match REPORTING.get() {
@@ -272,7 +275,7 @@ mod tests {
 
         let slow_command = engine.slot(place).lock();
         assert!(engine.is_in_conflict(conflict) && engine.serves(place.slot));
-        assert_eq!(engine.report_unless_busy(|| engine.database_stats(0, cx.now)), Err(conflict));
+        assert_eq!(engine.report(OnBusy::Defer, || engine.database_stats(0, cx.now)), Err(conflict));
         engine.unwatch(watching);
         engine.expire_due(&mut cx, 100);
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };

@@ -51,6 +51,9 @@ use crate::value::ScanOrder;
 /// So many bytes may wait for a sink that has no thread of its own.
 const BACKLOG_MAX: usize = 16 * 1024 * 1024;
 
+/// What a flushed table takes while it waits, beside its keys.
+const DETACHED_BYTES: usize = 160;
+
 /// What a sink may buffer without causing evictions.
 const SINK_BUFFER: usize = 2 * 1024 * 1024;
 
@@ -533,7 +536,16 @@ impl Engine {
         let Some(snapshot) = self.running_snapshot() else { return table };
         let state = snapshot.state(place).map(|mut state| std::mem::replace(&mut *state, State::Copied));
         let Some(State::Pending { db, progress }) = state else { return table };
-        snapshot.add_detached(Place { db: db as usize, ..place }, Detached::table(table, progress));
+        let place = Place { db: db as usize, ..place };
+        let mut keys = Detached::table(table, progress);
+        // The tables of one database always fit. Those of many may not, and the memory limit ranks above a stall.
+        let waiting = snapshot.detached_count.load(Ordering::Relaxed);
+        if waiting < SLOT_COUNT.into() || snapshot.sink.may_queue(waiting * DETACHED_BYTES) {
+            snapshot.add_detached(place, keys);
+        } else {
+            let save = |source: &Source<'_>| while keys.advance(source) {};
+            work::uncounted(|| snapshot.with_source(self.hash(), place, &SlotData::default(), save));
+        }
         Table::default()
     }
 

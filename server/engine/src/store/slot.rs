@@ -81,12 +81,6 @@ impl SlotCell {
         self.data.try_lock().filter(|slot| slot.mark.is_free())
     }
 
-    /// None if it stays locked for long. Its holder may be waiting for the memory that the caller is to free.
-    #[inline]
-    pub(crate) fn lock_to_free_memory(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock_for(Duration::from_millis(50))
-    }
-
     /// None if a slow command has it. It may be reserved.
     #[inline]
     pub(crate) fn lock_unless_busy(&self) -> Option<MutexGuard<'_, SlotData>> {

@@ -20,7 +20,7 @@ use nuthatch_proto::slot::Slot;
 use crate::base::work;
 use crate::engine::Engine;
 use crate::store::context::Context;
-use crate::store::mark::OnBusy;
+use crate::store::mark::{Cause, Conflict, OnBusy};
 use crate::store::slot::{Gate, Hashed, Place};
 use crate::store::wheels::Budget;
 use crate::store::wheels::wheel::{Hint, PLACE_BITS};
@@ -34,6 +34,9 @@ const RETRY_RESERVED_AFTER: u64 = 40;
 /// How many hints a step cascades, or how many fields it removes.
 const MOVES_PER_STEP: usize = 2048;
 
+/// How many hints a step follows during a snapshot, which saves other keys along with the expired ones.
+const SNAPSHOT_HINTS: usize = 16;
+
 /// About how many keys lie where a hint points.
 const KEYS_PER_HINT: usize = 32;
 
@@ -44,6 +47,8 @@ pub struct Expired {
     pub hints: usize,
     /// Whether hints may still be due.
     pub is_behind: bool,
+    /// Whether it has skipped a busy or reserved slot.
+    pub has_skipped: bool,
 }
 
 impl Engine {
@@ -71,15 +76,22 @@ impl Engine {
         }
         let _step = work::Step::with_budget("expiry", hints.saturating_mul(KEYS_PER_HINT));
         let _no_swap = self.swapping.read();
+        let hints = if self.running_snapshot().is_some() { hints.min(SNAPSHOT_HINTS) } else { hints };
         let mut budget = Budget { hints, moves: MOVES_PER_STEP };
-        for db in 0..self.databases.len() {
+        // A long cascade in one database must not delay the others.
+        let first = cx.rng.below(self.databases.len());
+        for db in (first..self.databases.len()).chain(0..first) {
             if let Some(wheels) = self.wheels(db) {
                 wheels.follow_due(cx, &mut budget, |cx, slot, hint| {
                     self.follow_hint(cx, Place { db, slot }, hint)
                 });
             }
         }
-        Expired { hints: hints - budget.hints, is_behind: budget.is_spent() }
+        Expired {
+            hints: hints - budget.hints,
+            is_behind: budget.is_spent(),
+            has_skipped: cx.take_conflict().is_some(),
+        }
     }
 
     /// Whether [`Self::expire_due`] may find work by that time, if nothing is written meanwhile.
@@ -107,6 +119,7 @@ impl Engine {
     /// Removes what has expired where a hint points, or returns after how many milliseconds to try again.
     fn follow_hint(&self, cx: &mut Context<'_>, place: Place, hint: Hint) -> Option<u64> {
         let Ok(mut data) = self.lock_slot(cx.holder, OnBusy::Defer, place) else {
+            cx.refuse(Conflict(Cause::Slot(place)));
             return Some(RETRY_RESERVED_AFTER);
         };
         if data.gate == Gate::Shut {

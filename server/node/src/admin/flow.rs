@@ -50,6 +50,8 @@ pub(crate) enum Deferral {
     Draining,
     /// All interpreters of the thread have a suspended script.
     Interpreter,
+    /// Another KEYS command of the thread.
+    OtherKeys,
     /// Nothing: it has a name from `rename-command`, and runs again under the original one.
     Renamed,
     /// Nothing: an `MC.WRITE` was refused memory, and runs again as `MC.UPDATE`. That still counts, and deletes what a `set` was meant to replace.
@@ -92,6 +94,7 @@ impl Deferral {
                 | Self::Conflict(_)
                 | Self::Draining
                 | Self::Interpreter
+                | Self::OtherKeys
                 | Self::Renamed
                 | Self::ItemUpdate
                 | Self::Forwarding
@@ -126,6 +129,7 @@ impl Deferral {
             | Self::Conflict(_)
             | Self::Draining
             | Self::Interpreter
+            | Self::OtherKeys
             | Self::Element
             | Self::Renamed
             | Self::ItemUpdate

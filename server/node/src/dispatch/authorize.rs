@@ -65,6 +65,7 @@ fn allows(
         && (origin.is_nested()
             || session.search.is_some()
             || session.keys.is_some()
+            || session.conflicts > 0
             || login.try_charge(env.now)
             || is_exempt_from_rate(command.spec))
 }

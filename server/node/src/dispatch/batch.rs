@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::ReplyWriter;
 
@@ -81,6 +82,7 @@ impl<'a> Batch<'a> {
         let turn = thread.seat.turn();
         let mut batch = Self::unrestricted(thread, session, engine);
         batch.env.guard = Some(turn);
+        batch.env.on_busy = OnBusy::Wait;
         batch
     }
 

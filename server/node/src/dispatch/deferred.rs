@@ -77,7 +77,11 @@ impl Deferred {
                 (*replies, *held, session.db) = (done.reply, done.held, done.db);
                 done.flow
             })
-        } else if let Deferral::Conflict(_) | Deferral::Draining | Deferral::Interpreter = self.command {
+        } else if let Deferral::Conflict(_)
+        | Deferral::Draining
+        | Deferral::Interpreter
+        | Deferral::OtherKeys = self.command
+        {
             let scripts = wait_for_scripts(thread, self.command);
             match &session.search {
                 Some(search) => _ = timeout(search.time_left(), scripts).await,

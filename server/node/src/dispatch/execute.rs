@@ -133,7 +133,7 @@ pub(super) fn keyspace(
         let engine = &batch.env.thread.node.engine;
         let is_atomic = || which == KeyspaceCommand::SwapDb || wants_moment(engine, batch.session.db, which);
         let is_atomic = batch.session.keys.is_none()
-            && engine.report_unless_busy(is_atomic).map_err(Unserved::Conflict)?;
+            && engine.report(batch.env.on_busy, is_atomic).map_err(Unserved::Conflict)?;
         if which == KeyspaceCommand::Keys && !is_atomic {
             return Ok(super::keys::step(batch, args.at(1), reply));
         }
@@ -179,7 +179,7 @@ pub(super) fn node(
         let flow = if REPORTS.contains(&which) && batch.session.proxy.is_none() {
             let begin = reply.mark();
             let report = || on_node(&batch.env, batch.session, which, args, reply);
-            let flow = batch.env.thread.node.engine.report_unless_busy(report);
+            let flow = batch.env.thread.node.engine.report(batch.env.on_busy, report);
             flow.inspect_err(|_| reply.rewind(begin)).map_err(Unserved::Conflict)?
         } else {
             on_node(&batch.env, batch.session, which, args, reply)
@@ -343,7 +343,7 @@ fn on_databases(
     };
     if !is_atomic {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
-        if let Err(conflict) = engine.report_unless_busy(|| run(side, reply)) {
+        if let Err(conflict) = engine.report(env.on_busy, || run(side, reply)) {
             reply.rewind(begin);
             return Flow::Defer(Deferral::Conflict(conflict));
         }

@@ -4,13 +4,14 @@
 //! anybody. What is due and what was not done is the engine's to know.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nuthatch_engine::Evicted;
 use nuthatch_engine::internal::Demand;
 use nuthatch_proto::ids::Timestamp;
-use tokio::time::sleep_until;
+use tokio::time::{sleep_until, timeout_at};
 
 use super::thread::{EngineSide, Thread};
 use crate::admin::search::SLICE;
@@ -31,7 +32,7 @@ const REPLICA_EVERY: Duration = timer::GRID.saturating_mul(4);
 
 /// Work that is behind gets this part of the time that the connections have just taken, so that it keeps up with a flood of writes.
 const SHARE: u32 = 3;
-const SLICE_MAX: Duration = Duration::from_millis(8);
+const SLICE_MAX: Duration = Duration::from_millis(5);
 
 /// How many keys it removes before it lets the connections run again.
 const EXPIRE_BUDGET: usize = 256;
@@ -55,7 +56,13 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         } else if slice.is_none() {
             let has_little_to_do = thread.node.engine.is_passive() && !thread.node.effects.tracking.is_on();
             let due = timer::next(if has_little_to_do { REPLICA_EVERY } else { EXPIRE_EVERY });
-            sleep_until(due).await;
+            if thread.expiry_skipped.get().is_some_and(|time| time.elapsed() < 2 * EXPIRE_EVERY) {
+                // The slot may be free only in the pause after a slow command.
+                let _counted = Arc::clone(&thread.node.conflicts);
+                let _ = timeout_at(due, thread.node.released.notified()).await;
+            } else {
+                sleep_until(due).await;
+            }
             stalls.check(due.elapsed());
             if let Some(cluster) = &thread.node.cluster {
                 cluster.replication().note_latency(due.elapsed());
@@ -65,7 +72,6 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         // Other threads learn here of a script that is stuck in a call of Lua's own.
         thread.node.scripts.running.is_busy(clock::now(), thread.node.config.settings().busy_reply_threshold);
         let next_round = timer::next(EXPIRE_EVERY).into_std();
-
         loop {
             let is_behind = work(&thread, slice.take().unwrap_or_default());
             if !is_behind {
@@ -184,7 +190,11 @@ fn expire_some(thread: &Thread) -> bool {
             let budget = if node.active_expire.load(Ordering::Relaxed) { EXPIRE_BUDGET } else { 0 };
             node.effects.feed.local_expiry.expire_due(&node.engine, &mut cx, budget) >= EXPIRE_BUDGET
         } else {
-            node.engine.expire_step(&mut cx, EXPIRE_BUDGET).is_behind
+            let step = node.engine.expire_step(&mut cx, EXPIRE_BUDGET);
+            if step.has_skipped {
+                thread.expiry_skipped.set(Some(began));
+            }
+            step.is_behind
         };
         Total::ActivelyExpiredKeys.add(cx.stats.expired_keys - before.expired_keys);
         Total::ActivelyExpiredFields.add(cx.stats.expired_fields - before.expired_fields);

@@ -1,5 +1,6 @@
 //! Runs a client's KEYS command in steps. Between two it is deferred, and then passes all phases again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_engine::internal::OnBusy;
@@ -13,11 +14,22 @@ use crate::state::memory_wait::Demand;
 use crate::sys::{clock, headroom};
 
 const SLICE: Duration = Duration::from_micros(500);
+const LONG: usize = 64 * 1024;
 
 pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWriter<'_>) -> Flow {
     let node = &*batch.env.thread.node;
     let began = clock::monotonic();
-    let mut keys = batch.session.keys.take().unwrap_or_else(|| begin(batch.session.memory_wait.demand()));
+    let mut keys = batch.session.keys.take().unwrap_or_default();
+    let demand = batch.session.memory_wait.demand();
+    // A thread builds one long reply at a time, because a full cache evicts keys for each.
+    if keys.permit.is_none() && (keys.reply.len() >= LONG || matches!(demand, Demand::Granted(_))) {
+        if Arc::strong_count(&batch.env.thread.long_keys) > 1 {
+            batch.session.keys = Some(keys);
+            return Flow::Defer(Deferral::OtherKeys);
+        }
+        keys.permit = Some(Arc::clone(&batch.env.thread.long_keys));
+    }
+    reserve(&mut keys, demand);
     let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
     cx.set_on_busy(OnBusy::Defer);
     let mut matches = reply.with_buffer(&mut keys.reply);
@@ -41,7 +53,16 @@ pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWrite
         let mark = reply.deferred_array();
         reply.append(&mut matches);
         reply.finish_array(mark, keys.progress.found);
-        if !reply.is_cut() && reply.written() > REPLIES_MAX {
+        if reply.is_cut() {
+            // It may restart after a wait for memory, and keeps its permit for that.
+            batch.session.keys =
+                keys.permit.map(|permit| Box::new(Keys { permit: Some(permit), ..Keys::default() }));
+            return Flow::Done;
+        }
+        if keys.permit.is_some() {
+            node.released.notify_waiters();
+        }
+        if reply.written() > REPLIES_MAX {
             // The client's account takes over before the exemption ends.
             batch.session.client.set_pending_output(reply.written());
         }
@@ -60,13 +81,12 @@ pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWrite
 }
 
 /// Takes at once the memory that the command has waited for, because writers would refill it between two steps.
-fn begin(demand: Demand) -> Box<Keys> {
-    let mut keys = Box::<Keys>::default();
+fn reserve(keys: &mut Keys, demand: Demand) {
     if let Demand::Granted(bytes) = demand
+        && keys.reply.capacity() == 0
         && headroom::can_allocate_working(bytes)
     {
         // After a failure, the buffer asks again as it grows.
         let _ = keys.reply.try_reserve_exact(bytes);
     }
-    keys
 }

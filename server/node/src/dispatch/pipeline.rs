@@ -30,6 +30,9 @@ use crate::state::session::Replies;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
 
+/// After so many conflicts a request queues at the locks. Its slots might never be free all at once.
+const CONFLICTS_MAX: u8 = 3;
+
 /// How a batch ended.
 pub(crate) enum Turn {
     /// Every request that is complete was run. `drained`: and the socket has no more.
@@ -217,6 +220,10 @@ impl Batch<'_> {
         self.tally.counted = false;
         let began = self.tally.started;
         let flow = self.run_long(&request, args, replies);
+        if !flow.is_retry() {
+            self.session.conflicts = 0;
+            self.session.keys = None;
+        }
         if self.tally.counted {
             account::ended_apart(
                 self.env.thread,
@@ -240,10 +247,10 @@ impl Batch<'_> {
         }
     }
 
-    /// A deferred request is copied, so a large one blocks on a busy slot instead.
+    /// A deferred request is copied, so a large one blocks on a busy slot instead. So does one that keeps losing its slots.
     #[cold]
     fn run_long(&mut self, request: &Request, args: Args<'_>, replies: &mut Vec<u8>) -> Flow {
-        if args.bytes() >= headroom::LARGE {
+        if args.bytes() >= headroom::LARGE || self.session.conflicts >= CONFLICTS_MAX {
             self.env.on_busy = OnBusy::Wait;
         }
         let flow = self.run_one(request, args, replies);
@@ -335,6 +342,9 @@ impl Batch<'_> {
 
     #[cold]
     fn defer(&mut self, command: Deferral, args: Args<'_>) -> Deferred {
+        if let Deferral::Conflict(_) = command {
+            self.session.conflicts = self.session.conflicts.saturating_add(1);
+        }
         let stake = self.engine.ledger.basis();
         let replacement = if command == Deferral::Renamed {
             resolve::unalias(&self.env.thread.node, self.session, args)

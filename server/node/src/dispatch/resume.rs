@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Waker;
 
 use nuthatch_budget::{Admission, Lane};
@@ -146,6 +147,7 @@ pub(crate) async fn run(thread: Rc<Thread>) {
         let mut released = pin!(thread.node.released.notified());
         released.as_mut().enable();
         if !run_round(&thread) && !thread.suspended.jobs.borrow().is_empty() {
+            let _counted = Arc::clone(&thread.node.conflicts);
             tokio::select! {
                 () = released => {}
                 () = thread.suspended.added.notified() => {}

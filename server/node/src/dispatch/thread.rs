@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, MemoryRules, Settings};
@@ -52,6 +52,10 @@ pub(crate) struct Thread {
     pub(crate) routes: RefCell<Option<Rc<Routes>>>,
     /// Of the running script or transaction.
     pub(crate) in_use: RefCell<KeysInUse>,
+    /// When expiry last skipped a busy slot.
+    pub(crate) expiry_skipped: Cell<Option<Instant>>,
+    /// The KEYS command that is building a long reply holds a clone.
+    pub(crate) long_keys: Arc<()>,
     /// For transactions with many slots.
     pub(crate) reservation: Cell<Option<nuthatch_engine::Reservation>>,
 }
@@ -73,6 +77,8 @@ impl Thread {
             scheduler: Scheduler::default(),
             routes: RefCell::default(),
             in_use: RefCell::default(),
+            expiry_skipped: Cell::default(),
+            long_keys: Arc::default(),
             reservation: Cell::default(),
             node,
         }

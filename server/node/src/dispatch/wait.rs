@@ -77,6 +77,8 @@ pub(super) async fn wait_for_scripts(thread: &Thread, reason: Deferral) -> bool 
         released.as_mut().enable();
         let lasts = if let Deferral::Conflict(conflict) = reason {
             node.engine.is_in_conflict(conflict)
+        } else if reason == Deferral::OtherKeys {
+            Arc::strong_count(&thread.long_keys) > 1
         } else if reason == Deferral::Interpreter {
             !thread.runners.has_spare()
         } else if node.engine.has_suspended_scripts() {

@@ -459,7 +459,6 @@ impl<'a> Connection<'a> {
         let turn = self.turn_of_request(args);
         if !matches!(turn, Turn::Wait(_)) {
             self.session.search = None;
-            self.session.keys = None;
         }
         if !self.may_send() {
             self.hold().await?;

@@ -115,6 +115,8 @@ pub(crate) struct Session {
     /// Its `FT.*` request, while that waits for its next step.
     pub(crate) search: Option<Box<super::search::Search>>,
     pub(crate) keys: Option<Box<super::keys::Keys>>,
+    /// How often a conflict has deferred the current request.
+    pub(crate) conflicts: u8,
     /// For a forwarded client's next PUBLISH.
     pub(crate) next_stamp: Option<Box<Stamp>>,
     pub(crate) stamped: Stamped,
@@ -195,6 +197,7 @@ impl Session {
             memory_wait: MemoryWait::default(),
             search: None,
             keys: None,
+            conflicts: 0,
             next_stamp: None,
             stamped: Stamped::default(),
             proxy: None,

@@ -70,7 +70,7 @@ impl Sweep {
             let Some(slot) = hash.occupied.from(self.slot).next() else { return false };
             let place = Place { db, slot };
             let Some(cell) = engine.existing_slot(place) else { return false };
-            let Some(mut data) = cell.lock_to_free_memory() else { return true };
+            let Some(mut data) = cell.lock_unless_busy() else { return true };
             let mut due = SmallVec::<[_; 16]>::new();
             self.cursor = data.scan(if slot.index() == self.slot { self.cursor } else { 0 }, |entry| {
                 self.keys += 1;

@@ -19,6 +19,9 @@ use crate::store::weights::Weights;
 const SAMPLE_MAX: usize = 1 << 20;
 const VALUE_MAX: usize = 8 * 1024;
 const DRAWS_MAX: u64 = 8 * 1024;
+
+/// A skipped slot skews the sample. But its holder may be waiting for the memory that compression is to free.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 const READ_MAX: u64 = 32 << 20;
 
 /// For each database. A sweep retires the previous dictionary before the next training, so there are rarely more than two.
@@ -109,8 +112,7 @@ impl Sample {
         let mut has_timed_out = false;
         for slot in engine.hash().occupied.from(0) {
             let cell = &slots[slot.index()];
-            let data =
-                if has_timed_out { cell.try_lock_for(Duration::ZERO) } else { cell.lock_to_free_memory() };
+            let data = cell.try_lock_for(if has_timed_out { Duration::ZERO } else { LOCK_TIMEOUT });
             has_timed_out |= data.is_none();
             weights.push(Place { db, slot }, data.map_or(0, |data| data.len()));
         }
@@ -119,7 +121,7 @@ impl Sample {
         for _ in 0..DRAWS_MAX.min(4 * weights.keys()) {
             let has_space = sample.values.len() + VALUE_MAX <= SAMPLE_MAX && sample.size < READ_MAX;
             let Some(place) = weights.draw(rng).filter(|_| has_space) else { break };
-            let Some(slot) = slots[place.slot.index()].lock_to_free_memory() else { break };
+            let Some(slot) = slots[place.slot.index()].try_lock_for(LOCK_TIMEOUT) else { break };
             let _step = work::Step::begin("sampling for a dictionary");
             let Some(entry) = slot.random(rng.next_u64(), |_| true) else { continue };
             if let Some(Encoding { dictionary, .. }) = entry.encoding()
