@@ -7,22 +7,21 @@
 //! Between two commands of a script the slot is unlocked but reserved ([`crate::execute::reservation`]). Whatever changes or copies keys
 //! must respect that; [`SlotCell::lock`] alone does not.
 
-use std::cell::Cell;
+mod cell;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use parking_lot::{Mutex, MutexGuard};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use nuthatch_search::{Change, KeyType};
 use smallvec::SmallVec;
 
+pub(crate) use self::cell::SlotCell;
 use super::account::cost;
 use super::attention::Attention;
 use super::entry::{Entry, ValueRef};
-use super::mark::{Backoff, Holder, Mark, OnBusy};
+use super::mark::Mark;
 use super::meter::{Hooks, Meter};
 use super::stamp::{Stamp, Used};
 use super::standing::Standing;
@@ -35,14 +34,6 @@ use crate::store::shared::KeyHash;
 use crate::store::tuning::Uses;
 use crate::store::waiter::Waiter;
 use crate::value::{Kind, Object};
-
-/// A slot that stays locked for this time is busy.
-const BUSY_AFTER: Duration = Duration::from_millis(1);
-
-/// After a thread has found a slot busy, so many of its next attempts only spin. Otherwise each request for that slot would block it.
-const SPINS_AFTER_BUSY: u8 = 64;
-
-thread_local!(static SPINS_LEFT: Cell<u8> = const { Cell::new(0) });
 
 /// Background expiry removes at most so many fields of a hash under one lock.
 const FIELDS_AT_ONCE: usize = 256;
@@ -58,87 +49,6 @@ pub enum Gate {
     Open,
     /// Commands are refused and routed again.
     Shut,
-}
-
-/// A slot behind its lock.
-#[repr(align(64))]
-#[derive(Default)]
-pub(crate) struct SlotCell {
-    data: Mutex<SlotData>,
-}
-
-const _: () = assert!(size_of::<SlotCell>() == 64, "a slot is one cache line, and there are many of them");
-
-impl SlotCell {
-    #[inline]
-    pub(crate) fn lock(&self) -> MutexGuard<'_, SlotData> {
-        self.data.lock()
-    }
-
-    /// None if it is locked or reserved.
-    #[inline]
-    pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock().filter(|slot| slot.mark.is_free())
-    }
-
-    /// None if a slow command has it. It may be reserved.
-    #[inline]
-    pub(crate) fn lock_unless_busy(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.lock_or(OnBusy::Defer)
-    }
-
-    #[inline]
-    pub(crate) fn lock_or(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock().or_else(|| self.lock_contended(on_busy))
-    }
-
-    #[cold]
-    fn lock_contended(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
-        if on_busy == OnBusy::Wait {
-            return Some(self.data.lock());
-        }
-        let spins_left = SPINS_LEFT.get().checked_sub(1);
-        let mut backoff = Backoff::BRIEF;
-        let slot = match spins_left {
-            Some(_) => std::iter::from_fn(|| backoff.spin()).find_map(|()| self.data.try_lock()),
-            None => self.data.try_lock_for(BUSY_AFTER),
-        };
-        SPINS_LEFT.set(if slot.is_some() { 0 } else { spins_left.unwrap_or(SPINS_AFTER_BUSY) });
-        slot
-    }
-
-    /// None if it stays locked for that time. It may be reserved.
-    pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        if time.is_zero() { self.data.try_lock() } else { self.data.try_lock_for(time) }
-    }
-
-    /// None if it stays locked for that time, or reserved for more than a moment.
-    #[inline]
-    pub(crate) fn lock_within(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        let mut backoff = Backoff::BRIEF;
-        loop {
-            match self.data.try_lock_for(time)? {
-                slot if slot.mark.is_free() => return Some(slot),
-                reserved => drop(reserved),
-            }
-            backoff.spin()?;
-        }
-    }
-
-    pub(crate) fn lock_unless_reserved(
-        &self,
-        own: Holder,
-        on_busy: OnBusy,
-        mut backoff: Backoff,
-    ) -> Option<MutexGuard<'_, SlotData>> {
-        loop {
-            match self.lock_or(on_busy)? {
-                slot if !slot.mark.excludes(own) => return Some(slot),
-                reserved => drop(reserved),
-            }
-            backoff.spin()?;
-        }
-    }
 }
 
 /// A key and its hash, and the hasher for the keys that may have to move for it.
