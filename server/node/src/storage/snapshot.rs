@@ -36,6 +36,10 @@ use crate::sys::{clock, headroom};
 /// About what a snapshot's thread, buffers and pipe take.
 const WORKING_MEMORY: usize = 8 << 20;
 
+/// How often, and for how long, a cache asks for that memory.
+const MEMORY_ATTEMPTS: usize = 10;
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Files are synced in steps of about this size: one huge sync at the end would stall those of the append log.
 const SYNC_STEP: u64 = 32 << 20;
 const STEPS_PER_SIZE_CHECK: usize = 64;
@@ -238,8 +242,7 @@ impl Snapshots {
         let _one = self.running.lock();
         // After the other threads have stopped, none would evict.
         if !self.has_stopped.load(Ordering::Relaxed) {
-            let _promised = headroom::scope();
-            headroom::wait_for(WORKING_MEMORY);
+            wait_for_memory(WORKING_MEMORY);
         }
         let mut begun = None;
         let mut databases = Vec::new();
@@ -305,6 +308,18 @@ impl Snapshots {
             return Err(io::Error::new(io::ErrorKind::Interrupted, "the server is shutting down"));
         }
         Ok(())
+    }
+}
+
+/// One attempt fails if a busy machine keeps the IO threads from evicting for a moment. Once the snapshot has begun, eviction
+/// needs its disk, and reads would wait for that.
+fn wait_for_memory(bytes: usize) {
+    let _promised = headroom::scope();
+    let began = clock::monotonic();
+    for _ in 0..MEMORY_ATTEMPTS {
+        if headroom::wait_for(bytes) || !BUDGET.limits().evicts || began.elapsed() > MEMORY_TIMEOUT {
+            return;
+        }
     }
 }
 
