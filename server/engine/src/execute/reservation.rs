@@ -205,9 +205,22 @@ impl Engine {
     }
 
     /// Whether the conflict lasts. [`Self::end_reservation`] reports the end of one with a script, but not with a slow command.
-    pub fn is_in_conflict(&self, Conflict(cause): Conflict) -> bool {
+    pub fn is_in_conflict(&self, conflict: Conflict) -> bool {
+        self.conflict_lasts(Holder::NONE, conflict)
+    }
+
+    /// The same for a script's conflict. The slot that it found busy may be one that it has reserved itself.
+    #[doc(hidden)]
+    pub fn is_script_in_conflict(&self, reservation: &Reservation, conflict: Conflict) -> bool {
+        self.conflict_lasts(reservation.holder, conflict)
+    }
+
+    fn conflict_lasts(&self, own: Holder, Conflict(cause): Conflict) -> bool {
         match cause {
-            Cause::Slot(place) => self.slot(place).lock_unless_busy().is_none_or(|mut slot| slot.mark.want()),
+            Cause::Slot(place) => self
+                .slot(place)
+                .lock_unless_busy()
+                .is_none_or(|mut slot| slot.mark.excludes(own) && slot.mark.want()),
             Cause::ScriptLock => self.reservations.script_lock.0.lock().want(),
             Cause::Suspended => self.has_suspended_scripts() || self.turns.has_slow_batch(),
         }
@@ -300,6 +313,21 @@ mod tests {
         assert!(end(&mut bench, &mut first));
         assert!(!bench.engine.is_in_conflict(conflict));
         assert_eq!(reserve(&bench.engine, &mut second, "a b c"), Ok(()));
+    }
+
+    #[test]
+    fn a_script_that_found_its_own_slot_busy_does_not_wait_for_itself() {
+        let bench = Bench::new();
+        let engine = &bench.engine;
+        let mut script = engine.reservation();
+        assert_eq!(engine.lock_scripts(&mut script), Ok(()));
+        assert_eq!(reserve(engine, &mut script, "a"), Ok(()));
+        let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).lock();
+        let conflict = reserve(engine, &mut script, "a").expect_err("the slot is busy");
+        assert!(engine.is_script_in_conflict(&script, conflict));
+        drop(locked);
+        assert!(!engine.is_script_in_conflict(&script, conflict));
+        assert!(engine.is_script_in_conflict(&engine.reservation(), conflict));
     }
 
     #[test]

@@ -69,8 +69,9 @@ impl Job {
     fn is_waiting(&mut self, thread: &Thread) -> bool {
         let is_ended = self.runner.progress.is_killed() || thread.node.scripts.running.is_stopped();
         let rules = &self.runner.rules;
-        let is_in_conflict =
-            rules.conflict.is_some_and(|conflict| thread.node.engine.is_in_conflict(conflict));
+        let is_in_conflict = rules.conflict.is_some_and(|conflict| {
+            thread.node.engine.is_script_in_conflict(&self.runner.reservation, conflict)
+        });
         if is_ended || is_in_conflict || rules.growth < headroom::LARGE || BUDGET.process_limit().is_none() {
             self.memory = None;
             return is_in_conflict && !is_ended;
