@@ -63,7 +63,7 @@ const FROZEN: [Ban; 4] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 16] = [
+const UNSAFE_FILES: [&str; 17] = [
     // One call of a function that needs AVX2.
     "server/search/src/vector/kernel.rs",
     // Pointers of six bytes, for small collections.
@@ -72,6 +72,8 @@ const UNSAFE_FILES: [&str; 16] = [
     "server/engine/src/store/entry.rs",
     // One call of zstd that has no safe wrapper.
     "server/engine/src/store/codec.rs",
+    // Workers that borrow from their caller.
+    "server/storage/src/workers.rs",
     // Hints to the processor.
     "server/engine/src/base/prefetch.rs",
     // Lua's C API, for calls and for their values.

@@ -199,6 +199,7 @@ impl Prepared {
             crate::ops::indexes::refresh(&node);
         }
         announce(&node.config);
+        crate::sys::workers::WORKERS.resize(node.config.settings().io_threads);
         match Loading::start(&node) {
             Ok(loading) => Ok(Self { node, control, loading, listeners, http, unix }),
             Err(error) => {

@@ -27,6 +27,7 @@ pub(crate) mod start_pages;
 pub(crate) mod supervisor;
 mod system_memory;
 pub(crate) mod timer;
+pub(crate) mod workers;
 
 /// The commit or other name of this build, from `build.rs`.
 pub(crate) const BUILD: &str = env!("NUTHATCH_BUILD_NAME");

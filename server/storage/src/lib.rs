@@ -15,6 +15,7 @@ mod lock;
 mod log;
 mod owner;
 mod snapshot;
+mod workers;
 
 pub use clock::ClockReading;
 pub use directory::Directory;
@@ -27,6 +28,8 @@ pub use owner::Owner;
 #[doc(hidden)]
 pub use snapshot::Spool;
 pub use snapshot::{Block, HISTORY_FIELD, Origin, SnapshotReader, SnapshotWriter};
+#[doc(hidden)]
+pub use workers::Workers;
 
 /// Where stored data stands in the history of its shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
