@@ -157,7 +157,8 @@ impl Server {
         self.restart();
     }
 
-    pub(crate) fn set_variable(&mut self, variable: &str, value: &str) {
+    /// Sets a variable of its environment for its next start.
+    pub fn set_variable(&mut self, variable: &str, value: &str) {
         self.environment.push((variable.to_owned(), value.to_owned()));
     }
 

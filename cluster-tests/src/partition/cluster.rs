@@ -293,6 +293,7 @@ impl Cluster {
                 command.arg("--join").arg(member);
             }
             command.env(failpoints::VARIABLE, node.place.directory.join(ORDERS));
+            command.env(failpoints::ALWAYS_PARALLEL, "1");
         }
         for (name, value) in wanted {
             command.arg(format!("--{name}")).arg(value);

@@ -114,6 +114,7 @@ impl Target {
         match self {
             Self::Nuthatch => {
                 command.arg("server");
+                more("io-threads", "4");
                 if mode == Mode::InSync {
                     more("cluster-durability", "insync");
                 }

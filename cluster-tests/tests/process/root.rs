@@ -38,6 +38,7 @@ mod memory;
 mod memory_limit;
 mod module_types;
 mod moving_in;
+mod parallel_apply;
 mod persistence;
 mod placement;
 mod planned_failover;

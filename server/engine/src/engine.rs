@@ -226,6 +226,12 @@ impl Engine {
         self.turns.try_stand_still(work)
     }
 
+    /// The same with a fixed timeout for each guard.
+    #[doc(hidden)]
+    pub fn stand_still_within<R>(&self, timeout: Duration, work: impl FnOnce() -> R) -> Option<R> {
+        self.turns.stand_still_within(timeout, work)
+    }
+
     /// Whether every turn has ended that a thread had when this was called; for each of them it waits so long at most. The caller must
     /// have none.
     pub fn turns_have_ended(&self, within: Duration) -> bool {

@@ -27,6 +27,7 @@ pub use crate::store::effect::{Effect, EffectSink, Running};
 pub use crate::store::mark::OnBusy;
 pub use crate::store::tuning::Uses;
 pub use crate::transfer::apply::apply_record;
+pub use crate::transfer::apply::partition::{Partition, Partitions};
 pub use crate::upkeep::accounting::destination_database;
 pub use crate::upkeep::compaction::Compaction;
 pub use crate::upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};

@@ -242,7 +242,10 @@ impl Prepared {
             .collect::<io::Result<_>>()?;
         let (threads, handles): (Vec<_>, Vec<_>) = started.into_iter().unzip();
         crate::sys::timer::align();
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime = Builder::new_current_thread()
+            .on_thread_stop(crate::sys::allocator::before_thread_exit)
+            .enable_all()
+            .build()?;
         let threads = Arc::new(threads);
         start_pages::give_back();
         let (served, link) = runtime.block_on(async {

@@ -23,8 +23,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct Workers(Arc<Pool>);
 
-#[derive(Default)]
 struct Pool {
+    after_round: fn(),
+    before_exit: fn(),
     size: AtomicUsize,
     state: Mutex<State>,
     assigned: Condvar,
@@ -70,9 +71,19 @@ impl std::fmt::Debug for Workers {
 impl Workers {
     /// A pool of at most `size` threads.
     pub fn new(size: usize) -> Self {
-        let workers = Self(Arc::default());
-        workers.resize(size);
-        workers
+        Self::with_hooks(size, || (), || ())
+    }
+
+    /// The same with what each worker does for the allocator.
+    pub fn with_hooks(size: usize, after_round: fn(), before_exit: fn()) -> Self {
+        let size = AtomicUsize::new(size.max(1));
+        Self(Arc::new(Pool {
+            after_round,
+            before_exit,
+            size,
+            state: Mutex::default(),
+            assigned: Condvar::new(),
+        }))
     }
 
     /// Sets the most threads for later rounds.
@@ -175,13 +186,14 @@ impl Pool {
                         self.assigned.notify_one();
                     }
                     self.run(&round);
+                    (self.after_round)();
                 });
             } else if self.assigned.wait_for(&mut state, IDLE_TIMEOUT).timed_out()
                 && state.assignments.is_empty()
             {
                 state.idle -= 1;
                 state.threads -= 1;
-                return;
+                return (self.before_exit)();
             }
         }
     }

@@ -111,7 +111,7 @@ impl Deployment {
 
     fn first_options(&self) -> Vec<(&'static str, &'static str)> {
         let mut options =
-            vec![("io-threads", "2"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
+            vec![("io-threads", "3"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
         options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
         options.extend(self.persistence());
         let has_preset = self.has(Sharded) && self.has(Full) && !self.is_upgrading();
@@ -176,7 +176,9 @@ impl Deployment {
 
     fn stopped_node(&self, clock_error: i64, is_old: bool) -> Node {
         let machine = Machine::new(clock_error);
-        let server = machine.stopped(if self.is_cluster() { Kind::Node } else { Kind::Standalone }, "", &[]);
+        let mut server =
+            machine.stopped(if self.is_cluster() { Kind::Node } else { Kind::Standalone }, "", &[]);
+        server.set_variable(nuthatch_node::failpoints::ALWAYS_PARALLEL, "1");
         let endpoint = Endpoint::of(&server, self.is_cluster(), self.has(Tls).then(|| free_ports(3)));
         Node { server, machine, endpoint, is_old, saved: 0 }
     }

@@ -142,6 +142,24 @@ impl Turns {
         Some(work())
     }
 
+    /// The same for work that can do without the lock: it waits that long at most for each guard, and a failure holds up no script.
+    pub(crate) fn stand_still_within<R>(&self, timeout: Duration, work: impl FnOnce() -> R) -> Option<R> {
+        let seats = self.seats.try_lock().filter(|_| !self.has_suspended())?;
+        // The idle guards first, so that their threads start no batch while the others finish.
+        let mut guards: Vec<_> = seats.iter().map(|(_, seat)| seat.lock.try_lock()).collect();
+        for (guard, (_, seat)) in guards.iter_mut().zip(seats.iter()) {
+            if guard.is_none() {
+                *guard = Some(seat.lock.try_lock_for(timeout)?);
+            }
+        }
+        let result = (!self.has_suspended()).then(work);
+        for guard in guards.into_iter().flatten() {
+            // A waiting thread runs its batch before the next such lock.
+            MutexGuard::unlock_fair(guard);
+        }
+        result
+    }
+
     /// None if a script is suspended, or if a slow batch is in the way.
     fn lock_all<'s>(
         &self,

@@ -32,6 +32,7 @@ use nuthatch_proto::slot::Slot;
 pub(crate) use append::append_used;
 pub use append::{TooLong, append, append_indexes, append_library};
 pub use group::Group;
+pub(crate) use read::Class;
 pub(crate) use read::module_effect;
 pub use read::{Change, Malformed, Record};
 pub use shift::shift_times;

@@ -17,6 +17,7 @@ mod elements;
 mod events;
 mod group;
 mod long;
+pub(crate) mod partition;
 mod slot;
 
 use std::time::Duration;
@@ -116,14 +117,18 @@ impl Engine {
     }
 
     /// Does the rest of [`Self::apply`].
-    pub fn apply_prepared(
+    pub fn apply_prepared(&self, cx: &mut Context<'_>, prepared: Prepared<'_>) -> Result<usize, Unapplied> {
+        self.apply_coming(cx, Coming::new(self, prepared.records), prepared.first)
+    }
+
+    fn apply_coming(
         &self,
         cx: &mut Context<'_>,
-        mut prepared: Prepared<'_>,
+        mut coming: Coming<'_, '_>,
+        mut prepared: Option<Loose>,
     ) -> Result<usize, Unapplied> {
-        let mut coming = Coming::new(self, prepared.records);
         while let Some(first) = self.next_ungrouped(cx, &mut coming, None)? {
-            let loose = prepared.first.take().or_else(|| coming.is_long().then(|| self.loose(&first))?);
+            let loose = prepared.take().or_else(|| coming.is_long().then(|| self.loose(&first))?);
             match self.only_place(&first) {
                 Some(place) => {
                     let mut target = Target::lock(self, cx, place);

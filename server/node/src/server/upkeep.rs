@@ -9,7 +9,7 @@ use nuthatch_cluster::internal::TopologyChange;
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
-use crate::clients::pubsub::{Kind, Pubsub};
+use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
@@ -39,10 +39,7 @@ fn is_loading(node: &Node) -> bool {
 
 /// Whether clients wait to be told of changes to the data.
 fn has_listeners(node: &Node) -> bool {
-    let has_subscribers = || node.pubsub.count(Kind::Channel) + node.pubsub.count(Kind::Pattern) > 0;
-    node.effects.tracking.is_on()
-        || (!node.pubsub.classes().is_empty() && has_subscribers())
-        || node.clients.blocked() > 0
+    node.effects.tracking.is_on() || node.pubsub.may_hear_events() || node.clients.blocked() > 0
 }
 
 /// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.

@@ -53,6 +53,8 @@ static TOLD: AtomicIsize = AtomicIsize::new(0);
 thread_local! {
     /// What this thread has not told.
     static UNTOLD: Cell<isize> = const { Cell::new(0) };
+    /// Is added to that in an ending thread, so that it publishes every change.
+    static EXIT_BIAS: Cell<isize> = const { Cell::new(0) };
     /// What this thread has allocated since [`take_turnover`], whether it has freed it or not.
     static TURNOVER: Cell<usize> = const { Cell::new(0) };
     /// The last of the [`COLLECTIONS`] that this thread has made.
@@ -189,6 +191,13 @@ pub(crate) fn collect() {
     }
 }
 
+/// Publishes what an ending thread has counted, and what its destructors will free. The total would drift with each thread otherwise.
+pub(crate) fn before_thread_exit() {
+    publish(UNTOLD.get());
+    EXIT_BIAS.set(isize::MIN);
+    UNTOLD.set(isize::MIN);
+}
+
 #[inline]
 fn count_allocation(bytes: usize) {
     TURNOVER.set(TURNOVER.get().wrapping_add(bytes));
@@ -208,13 +217,14 @@ fn count(bytes: isize) {
 
 #[cold]
 fn publish(sum: isize) {
+    let sum = sum.wrapping_sub(EXIT_BIAS.get());
     if EXEMPTIONS.get() > 0 {
         // A thread that has freed data must not offset the growth of another.
         let before = OWN_GROWTH.replace(OWN_GROWTH.get().wrapping_add(sum));
         GROWTH.fetch_add(OWN_GROWTH.get().max(0) - before.max(0), Relaxed);
     }
     TOLD.fetch_add(sum, Relaxed);
-    UNTOLD.set(0);
+    UNTOLD.set(EXIT_BIAS.get());
     if sum > 0 && own_reserved() > 0 {
         set_own_reserved(own_reserved().saturating_sub(sum.unsigned_abs()));
     }

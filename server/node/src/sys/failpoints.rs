@@ -38,6 +38,15 @@ pub(crate) fn warn_if_set() {
     }
 }
 
+/// The variable that has the workers apply even the smallest batches, so that light test loads reach them.
+#[doc(hidden)]
+pub const ALWAYS_PARALLEL: &str = "NUTHATCH_ALWAYS_PARALLEL";
+
+pub(crate) fn always_parallel() -> bool {
+    static IS_SET: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+    *IS_SET.get_or_init(|| std::env::var_os(ALWAYS_PARALLEL).is_some())
+}
+
 /// Waits for as long as [`LATE_TURNS`] says.
 #[cfg(debug_assertions)]
 pub(crate) fn be_late() {

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use nuthatch_storage::Workers;
 
-use super::clock;
+use super::{allocator, clock};
 
 /// Has as many threads as `io-threads`, once the server has started.
-pub(crate) static WORKERS: LazyLock<Workers> = LazyLock::new(|| Workers::new(1));
+pub(crate) static WORKERS: LazyLock<Workers> =
+    LazyLock::new(|| Workers::with_hooks(1, allocator::collect, allocator::before_thread_exit));
 
 /// The kernel lets a waking IO thread wait milliseconds for a busy core, so a long job yields this often.
 const YIELD_EVERY: Duration = Duration::from_micros(150);

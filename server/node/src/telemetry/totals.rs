@@ -18,6 +18,8 @@ pub(crate) enum Total {
     CurrentOverLimit,
     /// Reads that a replica was too old for.
     StaleReads,
+    /// Batches of another node's records that several workers applied.
+    ParallelBatches,
     /// Batches that were queued by `user-cpu-weight`.
     QueuedBatches,
     /// How often the reply buffer of a thread outgrew what it keeps, and was shrunk again.

@@ -6,6 +6,7 @@ use nuthatch_proto::slot::Slot;
 use super::{KIND_BITS, RECORD_MAX, RESERVED_OFFSETS, VERSION, WHOLE_MODULE, kind};
 use crate::base::End;
 use crate::store::effect::{Effect, Indexes};
+use crate::store::slot::Place;
 use crate::store::stamp::Used;
 use crate::value::module::ModuleKind;
 
@@ -64,6 +65,17 @@ pub enum Change<'a> {
     },
 }
 
+/// What matters about a record when several threads apply a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    Plain,
+    GroupHeader,
+    /// It can put entries into a stream that a blocked client reads.
+    MayServeReader,
+    /// Its work grows with the slot, or with a capacity.
+    Slow,
+}
+
 impl<'a> Change<'a> {
     /// The key that changed; none if all of the slot did.
     pub fn key(&self) -> Option<&'a [u8]> {
@@ -99,6 +111,20 @@ impl<'a> Record<'a> {
     pub fn slot_of(bytes: &'a [u8]) -> Result<Option<(Slot, usize)>, Malformed> {
         let Some((mut fields, taken)) = frame(bytes)? else { return Ok(None) };
         Ok(Some((fields.begin()?.2, taken)))
+    }
+
+    /// The same with its class and database.
+    #[inline]
+    pub(crate) fn classify(bytes: &[u8]) -> Result<Option<(Class, Place, usize)>, Malformed> {
+        let Some((mut fields, taken)) = frame(bytes)? else { return Ok(None) };
+        let (head, db, slot) = fields.begin()?;
+        let class = match head & ((1 << KIND_BITS) - 1) {
+            kind::GROUP => Class::GroupHeader,
+            kind::STREAM | kind::RENAME | kind::SET_OBJECT => Class::MayServeReader,
+            kind::SWAP_SLOT | kind::FLUSH_SLOT | kind::RESERVE => Class::Slow,
+            _ => Class::Plain,
+        };
+        Ok(Some((class, Place { db, slot }, taken)))
     }
 
     /// The definitions in the record that the bytes begin with, if that is a whole record of search indexes.

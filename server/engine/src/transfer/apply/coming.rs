@@ -5,6 +5,8 @@
 //!
 //! What is wrong with a record is said when its turn comes, not before.
 
+use std::slice;
+
 use smallvec::SmallVec;
 
 use super::{Applied, Unapplied};
@@ -20,11 +22,11 @@ const WINDOW: usize = 32;
 /// See the module.
 pub(super) struct Coming<'a, 'e> {
     engine: &'e Engine,
-    bytes: &'a [u8],
-    /// Up to where they were read.
-    read: usize,
-    /// What was read, each with its length.
-    window: Vec<(Record<'a>, usize)>,
+    unread: &'a [u8],
+    /// The records that follow, if they are not in one piece.
+    later: slice::Iter<'a, &'a [u8]>,
+    /// What was read, each with its bytes.
+    window: Vec<(Record<'a>, &'a [u8])>,
     /// How many of those are done.
     done: usize,
     /// What follows the window is no record.
@@ -36,7 +38,12 @@ pub(super) struct Coming<'a, 'e> {
 impl<'a, 'e> Coming<'a, 'e> {
     pub(super) fn new(engine: &'e Engine, bytes: &'a [u8]) -> Self {
         let window = Vec::with_capacity(WINDOW);
-        Self { engine, bytes, read: 0, window, done: 0, bad: None, at: 0 }
+        Self { engine, unread: bytes, later: [].iter(), window, done: 0, bad: None, at: 0 }
+    }
+
+    /// Whole records without group headers.
+    pub(super) fn scattered(engine: &'e Engine, records: &'a [&'a [u8]]) -> Self {
+        Self { later: records.iter(), ..Self::new(engine, &[]) }
     }
 
     /// Where the next one begins.
@@ -64,30 +71,30 @@ impl<'a, 'e> Coming<'a, 'e> {
 
     /// The whole group at which [`Self::next`] has stopped, if it has stopped at one.
     pub(super) fn group(&self) -> Result<Option<Group<'a>>, Unapplied> {
-        Group::read(&self.bytes[self.at..]).map_err(|why| Unapplied::Malformed { at: self.at, why })
+        Group::read(self.unread).map_err(|why| Unapplied::Malformed { at: self.at, why })
     }
 
     /// Goes on with the records of that group.
     pub(super) fn enter_group(&mut self, group: Group<'_>) {
         self.at += group.header_len;
-        self.read = self.at;
+        self.unread = &self.unread[group.header_len..];
     }
 
     /// Whether the one that was just shown has more than [`LONG`] bytes.
     pub(super) fn is_long(&self) -> bool {
-        self.window.get(self.done).is_some_and(|(_, length)| *length > LONG)
+        self.window.get(self.done).is_some_and(|(_, bytes)| bytes.len() > LONG)
     }
 
     /// The eviction history that it carries.
     pub(super) fn history(&self) -> Option<Used> {
-        Record::history(&self.bytes[self.at..])
+        Record::history(self.window.get(self.done)?.1)
     }
 
     /// That one has been applied, or does not fit.
     pub(super) fn note(&mut self, applied: Applied) -> Result<(), Unapplied> {
         applied.map_err(|why| Unapplied::Diverged { at: self.at, why })?;
-        if let Some((_, length)) = self.window.get(self.done) {
-            self.at += length;
+        if let Some((_, bytes)) = self.window.get(self.done) {
+            self.at += bytes.len();
             self.done += 1;
         }
         Ok(())
@@ -97,7 +104,12 @@ impl<'a, 'e> Coming<'a, 'e> {
         self.window.clear();
         self.done = 0;
         while self.window.len() < WINDOW && self.bad.is_none() {
-            let rest = &self.bytes[self.read..];
+            if self.unread.is_empty()
+                && let Some(next) = self.later.next()
+            {
+                self.unread = next;
+            }
+            let rest = self.unread;
             // Most forwarded writes have such a header. It counts as a part of the first record, so it interrupts no prefetching.
             let header = Group::skipped_len(rest);
             if header == 0 && Group::starts(rest) {
@@ -105,8 +117,8 @@ impl<'a, 'e> Coming<'a, 'e> {
             }
             match Record::read(&rest[header..]) {
                 Ok(Some((record, length))) => {
-                    self.window.push((record, header + length));
-                    self.read += header + length;
+                    self.window.push((record, &rest[..header + length]));
+                    self.unread = &rest[header + length..];
                 }
                 Ok(None) => break,
                 Err(why) => self.bad = Some(why),

@@ -112,6 +112,7 @@ fn requests(page: &mut Page, source: &Source<'_>, sums: &Sums) {
     page.fields(&[
         ("unexpected_error_replies", &Total::UnexpectedErrors.get()),
         ("stale_reads_redirected", &Total::StaleReads.get()),
+        ("parallel_apply_batches", &Total::ParallelBatches.get()),
         ("cpu_queued_batches", &Total::QueuedBatches.get()),
         ("total_error_replies", &sums.error_replies),
         ("cross_slot_requests", &sums.cross_slot),

@@ -17,6 +17,11 @@ impl Pubsub {
         Classes::from_bits_truncate(self.classes.load(Ordering::Relaxed))
     }
 
+    /// Whether keyspace events are on, and any client has subscribed to anything.
+    pub(crate) fn may_hear_events(&self) -> bool {
+        !self.classes().is_empty() && self.count(Kind::Channel) + self.count(Kind::Pattern) > 0
+    }
+
     /// Changes which classes are wanted.
     pub(crate) fn set_classes(&self, classes: Classes) {
         self.classes.store(classes.bits(), Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! What a replica was sent, on its way into its data.
 //!
-//! Nearly all of it is applied at once, by the thread that replicates. What may take long is not: a large value, thousands of its elements, and records
+//! Nearly all of it is applied at once, by the thread that replicates or, in large batches, by the workers ([`parallel`]).
+//! What may take long is not: a large value, thousands of its elements, and records
 //! that have to wait for a script or a long read of clients here. Another thread does that, and those that come meanwhile
 //! queue behind it. They count as held: a node that becomes the primary applies them before it serves ([`Applier::settle`]). So
 //! no write waits for the work, and the primary goes on hearing this node.
@@ -10,7 +11,9 @@
 //!
 //! A primary's thread is as busy: large values that come to it with a slot are applied in the same way.
 //!
-//! Neighbours: `driver` owns it, `link` refuses what there is no room for, `migration` stages.
+//! Neighbours: `driver` owns it, `link` stops reading when the queue is full, `migration` stages.
+
+pub(super) mod parallel;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,10 +27,11 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use self::parallel::{Sharing, apply_hidden, round_len};
 use super::driver::give_up;
 use crate::clients::pubsub::Pubsub;
 use crate::effects::Effects;
-use crate::sys::headroom;
+use crate::sys::{headroom, workers};
 
 /// What is longer is a large value, or has one: no more short records are sent at a time.
 pub(super) const AT_ONCE: usize = 256 * 1024;
@@ -41,7 +45,7 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(2);
 /// How much may wait and count as held. Then the primary hears no more than what is applied, and sends no more.
 const ROOM: usize = 16 * 1024 * 1024;
 
-/// How much may come all the same before the primary can know. A large value may be the last of it.
+/// How much of the primary's window is read all the same while memory is short. Pings come behind it.
 const LATE_MAX: usize = 1024 * 1024;
 
 /// See the module.
@@ -57,6 +61,7 @@ struct Target {
     engine: Arc<Engine>,
     effects: Arc<Effects>,
     pubsub: Arc<Pubsub>,
+    sharing: Arc<Mutex<Sharing>>,
 }
 
 #[derive(Default)]
@@ -85,11 +90,13 @@ impl Waiting {
     }
 }
 
+type StageReply = oneshot::Sender<Result<usize, Unapplied>>;
+
 enum Work {
     /// The primary's records, which have to fit.
     Follow(Bytes),
     /// Records for slots that nobody sees yet, and who is told whether they fit.
-    Stage(Bytes, oneshot::Sender<Result<usize, Unapplied>>),
+    Stage(Bytes, StageReply),
     /// A step of a resync, which does not enter the log.
     Resync(Box<dyn FnOnce(&Engine) + Send>),
 }
@@ -105,8 +112,12 @@ impl Work {
 
 impl Applier {
     pub(super) fn new(engine: &Arc<Engine>, effects: &Arc<Effects>, pubsub: &Arc<Pubsub>) -> Self {
-        let target =
-            Target { engine: Arc::clone(engine), effects: Arc::clone(effects), pubsub: Arc::clone(pubsub) };
+        let target = Target {
+            engine: Arc::clone(engine),
+            effects: Arc::clone(effects),
+            pubsub: Arc::clone(pubsub),
+            sharing: Arc::default(),
+        };
         Self { target, seat: engine.seat(), queue: Arc::default() }
     }
 
@@ -125,9 +136,11 @@ impl Applier {
         }
         let last = ReplicationOffset(start.0 + records.len() as u64);
         // A wait for memory happens on the other thread, so that this one still answers the primary.
-        if !busy
-            && !headroom::must_pause_applying()
-            && records.len() <= AT_ONCE
+        let is_immediate = !busy && !headroom::must_pause_applying() && records.len() <= AT_ONCE;
+        if is_immediate && self.target.follow_in_parallel(&records) {
+            return;
+        }
+        if is_immediate
             && !has_long_runs(&records)
             && let Some(_turn) = self.seat.turn_within(PATIENCE)
         {
@@ -174,6 +187,10 @@ impl Applier {
         }
     }
 
+    pub(super) fn set_has_readers(&self, has_readers: bool) {
+        self.target.sharing.lock().has_readers = has_readers;
+    }
+
     /// Whether records wait.
     pub(super) fn is_behind(&self) -> bool {
         self.queue.waiting.lock().busy
@@ -184,9 +201,10 @@ impl Applier {
         self.queue.waiting.lock().is_full().then(|| self.target.effects.log.appended())
     }
 
-    /// Whether more comes than a primary sends that hears what this node says.
+    /// Whether further records must wait in the socket.
     pub(super) fn is_flooded(&self) -> bool {
-        self.queue.waiting.lock().late > LATE_MAX
+        let late = self.queue.waiting.lock().late;
+        late > ROOM || (late > LATE_MAX && headroom::must_pause_applying())
     }
 
     /// Waits until nothing waits.
@@ -213,6 +231,10 @@ pub(super) fn has_long_runs(mut records: &[u8]) -> bool {
         records = &records[length..];
     }
     count > RUN_AT_ONCE
+}
+
+fn starts_long(records: &[u8]) -> bool {
+    matches!(Record::slot_of(records), Ok(Some((_, len))) if len > AT_ONCE)
 }
 
 /// Ends the process.
@@ -251,9 +273,16 @@ impl Target {
                     let _turn = seat.turn();
                     step(&self.engine);
                 }
+                Work::Stage(records, told) if !starts_long(&records) => {
+                    self.stage_round(&staging_seat, queue.join_staged(records, told));
+                    workers::yield_to_requests();
+                }
                 // Who does not want to know any more has seen to the slots.
                 Work::Stage(records, told) => _ = told.send(self.stage(&staging_seat, &records)),
                 Work::Follow(records) => {
+                    if self.follow_in_parallel(&records) {
+                        continue;
+                    }
                     let prepared = self.engine.prepare(&records);
                     let _turn = seat.turn();
                     match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
@@ -263,6 +292,23 @@ impl Target {
                     }
                 }
             }
+        }
+    }
+
+    /// Stages several batches together. An error fails them all, because none of them is logged.
+    fn stage_round(&self, seat: &Seat, round: Vec<(Bytes, StageReply)>) {
+        let (batches, replies): (Vec<_>, Vec<_>) = round.into_iter().unzip();
+        let _staging = self.effects.log.staging.lock();
+        let _guard = seat.turn();
+        let lengths = apply_hidden(&self.engine, &self.effects, &batches);
+        for (index, reply) in replies.into_iter().enumerate() {
+            let applied = lengths.as_ref().map(|lengths| lengths[index]).map_err(|why| *why);
+            if let Ok(len) = applied
+                && self.effects.is_recorded()
+            {
+                self.effects.log.extend_shared(&batches[index].slice(..len));
+            }
+            let _ = reply.send(applied);
         }
     }
 
@@ -292,6 +338,23 @@ pub(super) fn stage(engine: &Engine, effects: &Effects, records: &[u8]) -> Resul
 }
 
 impl Queue {
+    /// A batch to stage, and those behind it that fit in one round.
+    fn join_staged(&self, first: Bytes, reply: StageReply) -> Vec<(Bytes, StageReply)> {
+        let mut waiting = self.waiting.lock();
+        let mut len = first.len();
+        let mut round = vec![(first, reply)];
+        let is_short = |work: &Work| matches!(work, Work::Stage(records, _) if !starts_long(records));
+        while len < round_len()
+            && waiting.work.front().is_some_and(is_short)
+            && let Some(Work::Stage(records, reply)) = waiting.work.pop_front()
+        {
+            waiting.bytes -= records.len();
+            len += records.len();
+            round.push((records, reply));
+        }
+        round
+    }
+
     /// The next work; if there is none, that is the end of it.
     fn next(&self) -> Option<Work> {
         let mut waiting = self.waiting.lock();

@@ -146,6 +146,7 @@ pub(crate) fn start(
         timer::align();
         let runtime = Builder::new_current_thread()
             .on_thread_park(allocator::collect)
+            .on_thread_stop(allocator::before_thread_exit)
             .enable_all()
             .build_local(LocalOptions::default());
         let ended = runtime.and_then(|runtime| {

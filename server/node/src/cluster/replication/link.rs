@@ -5,7 +5,7 @@
 //! copied are emptied, and then built from records. While that goes on, the log's records of slots that are not whole yet are passed
 //! over, and the others applied.
 //!
-//! What is long comes in parts, with pings between them ([`parts`]). Another thread builds the slots, since that takes a while.
+//! What is long comes in parts, with pings between them ([`parts`]). Other threads build the slots ([`rounds`]).
 //!
 //! Invariants: the frames of one conversation never touch what another one built; records are kept up to the longest that
 //! may be; what does not fit (a gap, a piece that is none) ends the conversation, and the machine begins the next.
@@ -22,20 +22,21 @@ use bytes::Bytes;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
-use nuthatch_engine::internal::apply_record;
-use nuthatch_engine::internal::record::{Group, Record};
-use nuthatch_engine::{BadPiece, Context, Engine, NoEffects, Rng, SlotCopy, Stats, TimeShift, Unapplied};
+use nuthatch_engine::internal::record::Record;
+use nuthatch_engine::{BadPiece, Context, Engine, SlotCopy, TimeShift, Unapplied};
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
 use nuthatch_proto::internal::rpc::primary_frame::Frame;
 use nuthatch_proto::internal::rpc::replica_frame::Frame as Said;
 use nuthatch_proto::internal::rpc::{PrimaryFrame, ReplicaFrame, ReplicationAppend, ReplicationHello};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use self::parts::Parts;
+use self::rounds::Rounds;
 use super::applier::PATIENCE;
-use super::driver::{Core, Shares, give_up, settle, step};
+use super::driver::{Core, Shares, settle, step};
 use super::lease::leased_frame;
 use super::timed_frame::loaded_position;
 use super::wire;
@@ -49,6 +50,7 @@ use crate::transport::peers::PeerAddress;
 mod legacy;
 mod parts;
 mod rollback;
+mod rounds;
 
 /// How often a ping is taken once more while another thread builds slots.
 const REPEAT: Duration = Duration::from_millis(50);
@@ -198,6 +200,7 @@ async fn begin(
 
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
     let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
+    let mut rounds = Rounds::default();
     while let Some(PrimaryFrame { frame, time, wall_offset, watermark, loaded }) = reader.next().await? {
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         Total::ReplicationBytesIn.add(frame.encoded_len() as u64);
@@ -209,6 +212,11 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
             while core.borrow().applier.is_behind() {
                 sleep(PATIENCE).await;
             }
+        }
+        while core.borrow().applier.is_flooded()
+            && !matches!(&frame, Frame::Append(ping) if ping.records.is_empty())
+        {
+            sleep(PATIENCE).await;
         }
         let ours = match &mut core.borrow_mut().link {
             Some(link) if link.session == session => {
@@ -245,9 +253,13 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                     append.records = parts.end_with(append.records)?;
                 }
                 core.borrow().note_watermark(&append, watermark);
-                take_append(core, append)?;
+                let len = append.records.len();
+                take_append(core, append, &mut rounds)?;
+                rounds.after_frame(core, len).await?;
             }
-            Frame::SlotRecords(records) => take_slot_records(core, parts.end_with(records)?).await?,
+            Frame::SlotRecords(records) => {
+                take_slot_records(core, parts.end_with(records)?, &mut rounds).await?
+            }
             Frame::Piece(mut piece) => {
                 piece.keys = parts.end_with(piece.keys)?;
                 building = Some(legacy::take_piece(core, building.take(), piece).await?);
@@ -265,6 +277,7 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                 repeat_ping(core);
             }
             Frame::End(end) => {
+                rounds.finish(core).await?;
                 let end = ReplicationOffset(end.end);
                 core.borrow_mut().end_copy(end)?;
                 step(core, Input::Copied { session, end });
@@ -290,7 +303,11 @@ async fn resync_step<R: Send + 'static>(
     core: &Shares,
     step: impl FnOnce(&Engine, &mut Context<'_>) -> R + Send + 'static,
 ) -> Result<R, Ended> {
-    let mut done = core.borrow().applier.resync(step);
+    let done = core.borrow().applier.resync(step);
+    await_step(core, done).await
+}
+
+async fn await_step<R>(core: &Shares, mut done: oneshot::Receiver<R>) -> Result<R, Ended> {
     loop {
         let outcome = timeout(REPEAT, &mut done).await;
         repeat_ping(core);
@@ -313,7 +330,7 @@ async fn empty_stale_slots(core: &Shares) -> Result<(), Ended> {
     .await
 }
 
-async fn take_slot_records(core: &Shares, records: Bytes) -> Result<(), Ended> {
+async fn take_slot_records(core: &Shares, records: Bytes, rounds: &mut Rounds) -> Result<(), Ended> {
     let mut rest = &records[..];
     while !rest.is_empty() {
         match Record::slot_of(rest) {
@@ -321,23 +338,19 @@ async fn take_slot_records(core: &Shares, records: Bytes) -> Result<(), Ended> {
             Ok(_) | Err(_) => return Err(Ended::Misfit("malformed record, or one of the wrong slot")),
         }
     }
-    let applied = resync_step(core, move |engine, cx| engine.apply(cx, &records)).await?;
-    applied.inspect_err(
-        |why| tracing::warn!(reason = %why, "Restarting the resync: cannot apply copied data"),
-    )?;
-    Ok(())
+    let len = records.len();
+    rounds.push(records);
+    repeat_ping(core);
+    rounds.after_frame(core, len).await
 }
 
-fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
+fn take_append(core: &Shares, append: ReplicationAppend, rounds: &mut Rounds) -> Result<(), Ended> {
     let header = wire::append(&append);
     let records = append.records;
     core.borrow().effects.clock.follow(Timestamp(append.shard_time));
     core.borrow().shared.replication.alignment.note_emptied(LogIndex(append.emptied));
     if header.end.0.checked_sub(header.start.0) != Some(records.len() as u64) {
         return Err(Ended::Misfit("append with a wrong length"));
-    }
-    if !records.is_empty() && core.borrow().applier.is_flooded() {
-        return Err(Ended::Misfit("flow control window exceeded"));
     }
     let whole = {
         let core = &mut *core.borrow_mut();
@@ -353,7 +366,7 @@ fn take_append(core: &Shares, append: ReplicationAppend) -> Result<(), Ended> {
         match &mut link.copying {
             Some(copying) => {
                 copying.ping = Some(header);
-                core.follow_meanwhile(header.start, &records)?;
+                core.follow_meanwhile(header.start, &records, rounds)?;
             }
             None => core.records = (header.start, records),
         }
@@ -379,8 +392,9 @@ impl Core {
     /// Sends an acknowledgement, if there is room: the next one says as much.
     pub(super) fn acknowledge(&mut self, ack: &Ack) {
         let lease_ms = self.timings().lease_ms;
-        let has_no_readers = !self.shared.replication.has_readers()
-            && self.shared.view().topology.version() >= ClusterVersion::V6;
+        let has_readers = self.shared.replication.has_readers();
+        self.applier.set_has_readers(has_readers);
+        let has_no_readers = !has_readers && self.shared.view().topology.version() >= ClusterVersion::V6;
         let memory_demand = match BUDGET.demand_for_primary() {
             bytes @ 1.. if self.shared.view().topology.version() >= ClusterVersion::V7 => bytes,
             _ => 0,
@@ -427,7 +441,12 @@ impl Core {
     }
 
     /// Takes records that come while slots are copied.
-    fn follow_meanwhile(&mut self, start: ReplicationOffset, records: &Bytes) -> Result<(), Ended> {
+    fn follow_meanwhile(
+        &mut self,
+        start: ReplicationOffset,
+        records: &Bytes,
+        rounds: &mut Rounds,
+    ) -> Result<(), Ended> {
         let log = &self.effects.log;
         let Some(copying) = self.link.as_mut().and_then(|link| link.copying.as_mut()) else { return Ok(()) };
         if records.is_empty() {
@@ -439,26 +458,19 @@ impl Core {
         if log.end() != start {
             return Err(Ended::Misfit("a gap in the records"));
         }
-        let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::with_sink(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
-        let _turn = self.seat.turn();
+        let mut wanted_from = 0;
         let mut at = 0;
         while at < records.len() {
-            // No client reads during a resync.
-            if let Ok(Some(group)) = Group::read(&records[at..]) {
-                at += group.header_len;
-                continue;
-            }
-            let Ok(Some((record, taken))) = Record::read(&records[at..]) else {
+            let Ok(Some((slot, len))) = Record::slot_of(&records[at..]) else {
                 return Err(Ended::Misfit("malformed record"));
             };
-            if copying.held[record.slot.index()]
-                && let Err(why) = apply_record(&self.engine, &mut cx, &record)
-            {
-                give_up(&self.effects, &format!("cannot apply a record to slot {}: {why}", record.slot));
+            if !copying.held[slot.index()] {
+                rounds.push(records.slice(wanted_from..at));
+                wanted_from = at + len;
             }
-            at += taken;
+            at += len;
         }
+        rounds.push(records.slice(wanted_from..));
         log.extend_shared(records);
         Ok(())
     }
