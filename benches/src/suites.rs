@@ -151,7 +151,7 @@ pub fn run(options: Options) -> io::Result<()> {
         let rows = bench.rows.take();
         if updates_results {
             let lines: String = rows.iter().map(|row| row.markdown() + "\n").collect();
-            let text = format!("{}\n\n{head}\n{lines}", bench.caption(suite.name));
+            let text = format!("{}\n\n{head}\n{lines}", bench.caption(suite.name)?);
             let document = report::insert(&fs::read_to_string(&results)?, suite.name, &text);
             fs::write(
                 &results,
@@ -172,12 +172,17 @@ fn servers(options: &Options) -> io::Result<Vec<ServerSpec>> {
         return Ok(options.servers.clone());
     }
     let nuthatch = |name, binary| ServerSpec::new(name, binary).with("server").with(SERVER_OPTIONS);
-    let beside = env::current_exe()?.with_file_name("nuthatch").display().to_string();
-    let ours = nuthatch("Nuthatch", options.binary.as_deref().unwrap_or(&beside));
+    let binary = own_binary(options)?;
+    let ours = nuthatch("Nuthatch", &binary);
     Ok(match &options.baseline {
         Some(binary) => vec![nuthatch("Baseline", binary), ours],
         None => vec![peer("Valkey", Peer::Valkey)?, peer("Redis", Peer::Redis8)?, ours],
     })
+}
+
+fn own_binary(options: &Options) -> io::Result<String> {
+    let beside = env::current_exe()?.with_file_name("nuthatch").display().to_string();
+    Ok(options.binary.clone().unwrap_or(beside))
 }
 
 fn peer(name: &str, peer: Peer) -> io::Result<ServerSpec> {
@@ -208,8 +213,10 @@ impl Bench {
         Ok(if chosen.is_empty() { SUITES[..CHARTED].to_vec() } else { chosen })
     }
 
-    /// The command and the machine of a table.
-    fn caption(&self, suite: &str) -> String {
+    /// The command, the build and the machine of a table.
+    fn caption(&self, suite: &str) -> io::Result<String> {
+        let about = output(Command::new(own_binary(&self.options)?).arg("--version"))?;
+        let build = if about.contains("+pgo") { "profile-guided" } else { "plain" };
         let flags: String = env::args()
             .skip(1)
             .filter(|word| !self.options.suites.contains(word))
@@ -219,10 +226,10 @@ impl Bench {
         let cpus = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        format!(
-            "`just compare {suite}{flags}`, on {cores} cores of {}:",
+        Ok(format!(
+            "`just compare {suite}{flags}`, {build} release build, on {cores} cores of {}:",
             model.map_or(env::consts::ARCH, |(_, model)| model)
-        )
+        ))
     }
 
     /// Whether to take the measurement that gives these rows.
