@@ -42,7 +42,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "io-threads",
         Kind::Integer(0, 1024),
         "0",
-        "Number of threads that serve clients. 0: one per available core, but at most one per 16 MiB of `memory-limit`.",
+        "Number of threads that serve clients, and of workers for replication, migrations and files. 0: one per available core, but at most one per 16 MiB of `memory-limit`.",
     )
     .fixed(),
     works("dir", Kind::Directory, ".", "Directory for the node's files.").protected(),
