@@ -26,7 +26,7 @@ use retry::patience;
 pub use order::Order;
 pub use retry::resumed;
 
-/// The most slots that move together.
+/// The most slots of a planned unit. A node may merge units that have little data.
 pub const UNIT_SLOTS: usize = 64;
 
 /// The cluster's setting for moving slots whenever the ring asks for it: `yes` or `no`. A cluster without it does not.

@@ -85,7 +85,7 @@ pub(super) async fn migrate(call: &Call<'_>) -> Result<(), Refusal> {
     }
     let mut changes: Vec<TopologyChange> = Vec::new();
     for order in orders(call.args.skip(2))? {
-        let units = units(&view.topology, &order)?;
+        let units = call.handle.merge_units(units(&view.topology, &order)?).await;
         changes.extend(units.iter().filter_map(|unit| planner::start(&view.topology, unit)));
     }
     shares::begin_by_hand(call, changes).await

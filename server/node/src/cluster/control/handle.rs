@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::rebalance::Unit;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Grant, Shard, Topology};
 use nuthatch_cluster::views::{Link, LocalView};
@@ -21,11 +22,12 @@ use crate::cluster::metadata::join::MeetError;
 use crate::cluster::metadata::majority::NoMajority;
 use crate::cluster::metadata::migration::moving::MoveError;
 use crate::cluster::metadata::migration::progress::Migrations;
+use crate::cluster::metadata::migration::units::SlotSizes;
 use crate::cluster::metadata::presence::ask;
 use crate::cluster::metadata::propose::{GiveError, ProposeError};
 use crate::cluster::metadata::proxy_only;
 use crate::cluster::metadata::reattach::{Attached, Attachment};
-use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View};
+use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View, ViewGuard};
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
@@ -43,6 +45,12 @@ impl MetadataHandle {
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         self.shared.view()
+    }
+
+    /// The newest view, for the path of a request.
+    #[inline]
+    pub(crate) fn borrow_view(&self) -> ViewGuard {
+        self.shared.borrow_view()
     }
 
     /// The newest topology.
@@ -129,6 +137,14 @@ impl MetadataHandle {
         let shared = Arc::clone(&self.shared);
         let task = self.shared.runtime.spawn(async move { shared.begin_moves(changes).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))
+    }
+
+    /// Merges units that have little data.
+    pub(crate) async fn merge_units(&self, units: Vec<Unit>) -> Vec<Unit> {
+        let shared = Arc::clone(&self.shared);
+        let asked = units.clone();
+        let sizes = self.shared.runtime.spawn(async move { SlotSizes::ask(&shared, &asked).await });
+        sizes.await.unwrap_or_default().merge(units)
     }
 
     /// The keys of this node were removed: slots that are about to come or to go stay where they are. Nobody waits for that.

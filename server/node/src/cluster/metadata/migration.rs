@@ -5,3 +5,4 @@
 pub(crate) mod moving;
 pub(crate) mod planner;
 pub(crate) mod progress;
+pub(crate) mod units;

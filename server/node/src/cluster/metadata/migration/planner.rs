@@ -18,6 +18,7 @@ use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::sleep;
 
+use super::units::SlotSizes;
 use crate::cluster::metadata::placement;
 use crate::cluster::metadata::shared::{Shared, View};
 use crate::sys::clock;
@@ -131,16 +132,22 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
     }
     let scope = Scope::agreed(topology);
     let ended = |id| shared.migrations.get(id).changed.0;
-    let mut units = rebalance::resumed(topology, clock::now().0, ended);
+    let units = rebalance::resumed(topology, clock::now().0, ended);
     let mut will_retry = !rebalance::resumed(topology, u64::MAX, ended).is_empty();
-    if units.is_empty() {
-        let step = rebalance::next(topology, scope, clock::now().0, ended);
-        will_retry |= step.again.is_some();
-        units = step.begin;
-    }
     if !units.is_empty() {
-        let changes = units.iter().filter_map(|unit| start(topology, unit)).collect();
-        propose(shared, changes, "start migrations").await;
+        start_all(shared, topology, &units).await;
+        return false;
+    }
+    let plan =
+        |topology: &Topology| rebalance::next(topology, Scope::agreed(topology), clock::now().0, ended);
+    let step = plan(topology);
+    will_retry |= step.again.is_some();
+    if !step.begin.is_empty() {
+        let sizes = SlotSizes::ask(shared, &step.begin).await;
+        // An operator may have stopped the rebalance meanwhile.
+        let latest = Arc::clone(&shared.view().topology);
+        let units = if latest.changed() == topology.changed() { step.begin } else { plan(&latest).begin };
+        start_all(shared, &latest, &sizes.merge(units)).await;
         return false;
     }
     let is_done = || {
@@ -152,6 +159,13 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
             .await;
     }
     !(will_retry || is_once || (automatic && unowned))
+}
+
+async fn start_all(shared: &Shared, topology: &Topology, units: &[Unit]) {
+    let changes: Vec<_> = units.iter().filter_map(|unit| start(topology, unit)).collect();
+    if !changes.is_empty() {
+        propose(shared, changes, "start migrations").await;
+    }
 }
 
 /// The change that begins a unit.
