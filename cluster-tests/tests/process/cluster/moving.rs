@@ -44,6 +44,27 @@ pub(super) fn replica_of(primary: &Server) -> Server {
     replica
 }
 
+#[test]
+fn workers_move_small_slots_in_few_migrations() {
+    let [source, target] = crate::blank(&["--io-threads", "4"]);
+    source.ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    target.meet(&source);
+    source.await_reply("SET a 1", "OK");
+    // The slots of `b` and `f` are in the first range, and those of `a` and `e` in the second.
+    let tags = ["a", "b", "b", "c", "d", "e", "f", "g"].iter().cycle();
+    let writes =
+        Vec::from_iter(tags.zip(0..400).map(|(tag, key)| format!("SETRANGE {{{tag}}}{key} 29999 x")));
+    source.run_all(&Vec::from_iter(writes.iter().map(String::as_str)));
+    // The target has to ask for the source's size.
+    target.await_text("CLUSTER INFO", "cluster_state:ok");
+    target.start_migration(3072..=4095, &target);
+    target.await_reply("DBSIZE", "150");
+    assert!(!source.run("CLUSTER GETSLOTMIGRATIONS").contains("failed"));
+    source.start_migration(15_360..=16_383, &target);
+    target.await_reply("DBSIZE", "251");
+    source.await_text("CLUSTER GETSLOTMIGRATIONS", "15360-15871");
+}
+
 /// The thread that replicates waited for the script with what had come, and the replica took over.
 #[test]
 fn a_slow_script_at_the_target_costs_it_nothing() {

@@ -3,8 +3,8 @@
 //! What is to move stands in the topology, and nothing else starts or ends a migration: at each new topology what runs here is
 //! compared with it ([`see`]). The source's primary ([`outgoing`]) sends a stream of records that the engine's walk makes of the
 //! slots and of this node's log of effects; the target's ([`incoming`]) applies it to the slots behind their shut gates, and
-//! appends it to its own log, so that its replicas hold the same. All this is done by the thread that replicates, which
-//! has the log's offsets at hand.
+//! appends it to its own log, so that its replicas hold the same. The thread that replicates drives both, because it
+//! has the log's offsets at hand, and leaves bulk work to the workers.
 //!
 //! Invariants: a slot's keys are touched here only while it is not served here; what is left over of a migration that came to
 //! nothing is removed by the shard's primary, and its replicas hear of it as of any other change.
@@ -12,6 +12,7 @@
 //! Neighbours: `metadata/gates` shuts and opens, `admin/pause` has commands wait meanwhile.
 
 mod allowance;
+mod arrivals;
 pub(super) mod clocks;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
@@ -60,6 +61,8 @@ const BACKLOG_MIN: usize = 64 * 1024 * 1024;
 pub(super) struct Migrations {
     outgoing: BTreeMap<MigrationId, Outgoing>,
     incoming: BTreeMap<MigrationId, Incoming>,
+    /// Incoming ones that have records in the applier's queue, in its order. They may have ended since.
+    queued: Vec<MigrationId>,
     /// Those that were committed, and whose source keeps its copy.
     kept: Keeping,
     /// The last topology after which what was left over has been removed.
@@ -299,10 +302,16 @@ impl Core {
         }
     }
 
+    /// Whether the applier may hold records other than those of running migrations, which can keep it busy for minutes.
+    fn has_stray_records(&self) -> bool {
+        let Migrations { queued, incoming, .. } = &self.migrations;
+        self.applier.is_behind() && (queued.is_empty() || queued.iter().any(|id| !incoming.contains_key(id)))
+    }
+
     /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, or for a large value that
     /// may be on its way into them.
     fn empty(&self, slots: impl Iterator<Item = Slot>) -> bool {
-        let Some(_turn) = self.seat.turn_within(applier::PATIENCE).filter(|_| !self.applier.is_behind())
+        let Some(_turn) = self.seat.turn_within(applier::PATIENCE).filter(|_| !self.has_stray_records())
         else {
             return false;
         };

@@ -24,16 +24,15 @@ use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId};
 use nuthatch_engine::Unapplied;
 use nuthatch_engine::internal::record::{RECORD_MAX, Record};
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
-use nuthatch_proto::internal::rpc::migration_frame::Frame;
 use nuthatch_proto::internal::rpc::{
     MigrationAnswer, MigrationEnd, MigrationFrame, MigrationGreeting, MigrationSum,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
-use tokio_stream::StreamExt;
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
+use super::arrivals::{self, Arrival, Arrivals};
 use super::{BURST, PART, give_up, propose};
 use crate::cluster::metadata::migration::progress::{Progress, Stage};
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared};
@@ -44,7 +43,6 @@ use crate::sys::failpoints::Place;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::mutation::is_broken;
 use crate::sys::{clock, compression, headroom};
-use crate::telemetry::totals::Total;
 
 /// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -116,7 +114,8 @@ pub(in super::super) fn greeted(
 }
 
 /// Takes what comes and does what the machine says, until the migration is decided.
-async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<MigrationFrame>) {
+async fn take_all(core: Shares, id: MigrationId, frames: Streaming<MigrationFrame>) {
+    let mut frames = Arrivals::new(frames);
     while !core.borrow().make_place(id) {
         sleep(PAUSE).await;
     }
@@ -144,16 +143,12 @@ async fn take_all(core: Shares, id: MigrationId, mut frames: Streaming<Migration
 async fn take_burst(
     core: &Shares,
     id: MigrationId,
-    mut next: Option<Result<MigrationFrame, Status>>,
-    frames: &mut Streaming<MigrationFrame>,
+    mut next: Option<Arrival>,
+    frames: &mut Arrivals,
 ) -> bool {
     let began = clock::monotonic();
-    while let Some(Ok(MigrationFrame { frame })) = next {
-        Total::MigrationBytesIn.add(frame.as_ref().map_or(0, Frame::encoded_len) as u64);
-        match frame {
-            Some(frame) => take(core, id, frame).await,
-            None => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
-        }
+    while let Some(arrival) = next {
+        take(core, id, arrival).await;
         let is_taking =
             core.borrow().migrations.incoming.get(&id).is_some_and(|one| !one.machine.has_failed());
         match (is_taking && began.elapsed() < BURST).then(|| frames.next().now_or_never()).flatten() {
@@ -199,9 +194,9 @@ fn sync_log(core: &Shares) {
     step(core, Input::SyncLog);
 }
 
-async fn take(core: &Shares, id: MigrationId, frame: Frame) {
-    match frame {
-        Frame::Records(records) => {
+async fn take(core: &Shares, id: MigrationId, arrival: Arrival) {
+    match arrival {
+        Arrival::Records(records) => {
             let began = now();
             while (core.borrow().awaits_compression(records.records.len()) || headroom::must_pause_applying())
                 && now().since(began) < COMPRESSION_WAIT_MS
@@ -219,6 +214,7 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 let aside = core.borrow_mut().stage(id, records.records);
                 if let Some((records, applied)) = aside {
                     let applied = applied.await;
+                    core.borrow_mut().note_dequeued(id);
                     core.borrow_mut().note_staged(id, &records, applied.ok());
                 }
                 core.borrow_mut().note_growth(id, before);
@@ -227,9 +223,20 @@ async fn take(core: &Shares, id: MigrationId, frame: Frame) {
                 core.borrow().migrations.failpoints.reach(Place::TargetTaking);
             }
         }
-        Frame::Sum(sum) => core.borrow_mut().compare(id, sum),
-        Frame::End(end) => core.borrow_mut().conclude(id, &end),
-        Frame::Greeting(_) => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
+        Arrival::Sums(sums) => compare(core, id, sums).await,
+        Arrival::End(end) => core.borrow_mut().conclude(id, &end),
+        Arrival::Unexpected => core.borrow_mut().fail(id, AbortReason::CopyDiffers),
+    }
+}
+
+/// Checks that slots hold what the source says at this point of the stream.
+async fn compare(core: &Shares, id: MigrationId, sums: Vec<MigrationSum>) {
+    if !core.borrow_mut().take_sums(id, &sums) {
+        return;
+    }
+    let engine = Arc::clone(&core.borrow().engine);
+    if !arrivals::digests_match(engine, id, sums).await {
+        core.borrow_mut().fail(id, AbortReason::CopyDiffers);
     }
 }
 
@@ -348,17 +355,28 @@ impl Core {
             return None;
         }
         let is_long = matches!(Record::slot_of(&records), Ok(Some((_, length))) if length > AT_ONCE);
-        let apart = (!is_long && !applier::has_long_runs(&records))
+        let apart = (!is_long && !arrivals::is_for_workers(&records) && !applier::has_long_runs(&records))
             .then(|| self.effects.log.staging.try_lock())
             .flatten();
         // A script has all others stand still. It may take long, and this thread has replicas to answer.
         let Some(turn) = apart.and_then(|apart| Some((self.staging_seat.try_turn()?, apart))) else {
+            if !self.applier.is_behind() {
+                self.migrations.queued.clear();
+            }
+            self.migrations.queued.push(id);
             return Some((records.clone(), self.applier.stage(records)));
         };
         let applied = applier::stage(&self.engine, &self.effects, &records);
         drop(turn);
         self.note_staged(id, &records, Some(applied));
         None
+    }
+
+    /// The applier is done with that migration's records, and so with all that were queued before them.
+    fn note_dequeued(&mut self, id: MigrationId) {
+        if let Some(index) = self.migrations.queued.iter().position(|queued| *queued == id) {
+            self.migrations.queued.drain(..=index);
+        }
     }
 
     /// Some of these records were applied, or do not fit. None: nobody knows.
@@ -380,22 +398,17 @@ impl Core {
         }
     }
 
-    /// Whether a slot holds what the source says at this point of the stream.
-    fn compare(&mut self, id: MigrationId, sum: MigrationSum) {
-        let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
-        let length = wire::sum_length(&sum);
-        if length > 0 && !incoming.machine.take(now(), incoming.machine.taken(), length) {
-            return;
+    /// Counts digests as a part of the stream, and returns whether they are to be compared.
+    fn take_sums(&mut self, id: MigrationId, sums: &[MigrationSum]) -> bool {
+        let Some(Incoming { migration, machine, .. }) = self.migrations.incoming.get_mut(&id) else {
+            return false;
+        };
+        if !sums.iter().all(|sum| wire::slot(sum.slot).is_ok_and(|slot| migration.has(slot))) {
+            machine.fail(AbortReason::CopyDiffers);
+            return false;
         }
-        let slot = wire::slot(sum.slot).ok().filter(|slot| incoming.migration.has(*slot));
-        let alike = slot.is_some_and(|slot| {
-            let ours = self.engine.digest_excerpt(slot, sum.excerpt.map(wire::excerpt).as_ref());
-            (ours.keys as u64, ours.digest.to_string()) == (sum.keys, sum.digest)
-        });
-        if !alike {
-            tracing::error!(migration = id.0, slot = %sum.slot, "Migrated slot differs from the source");
-            self.fail(id, AbortReason::CopyDiffers);
-        }
+        let length = sums.iter().map(wire::sum_length).sum();
+        length == 0 || machine.take(now(), machine.taken(), length)
     }
 
     /// The stream is at its end, and the source serves the slots no more: whether they hold what they should.

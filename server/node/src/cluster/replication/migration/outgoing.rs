@@ -2,7 +2,7 @@
 //!
 //! The stream is made of what `reader` yields: pieces of the slots, and between them what the log of effects has of
 //! them. It is never divided by records, only by length, and never longer than what the machine lets be on its way, so that
-//! the queue to the target needs no limit of its own. When all is sent, the sums of an audit follow in the same way.
+//! the queue to the target needs no limit of its own. Each slot's digests follow its last piece.
 //!
 //! Before the slots are given up, commands about them wait, and their gates are shut; from then on what happens to them is the
 //! metadata group's word alone.
@@ -30,12 +30,11 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 
-use super::reader::{Job, Origin, Reader, Reading};
+use super::reader::{Job, Reader, Reading};
 use super::{BURST, PART, clocks, give_up};
 use crate::cluster::metadata::migration::progress::{Migrations, Progress, Stage};
 use crate::cluster::replication::driver::{Core, Shares, grown, now};
 use crate::cluster::replication::standby::LocalPrimary;
-use crate::cluster::replication::walker::Stop;
 use crate::cluster::replication::wire;
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
@@ -95,10 +94,10 @@ enum Next {
     Frame(Frame),
     /// Nothing before something happens.
     Nothing,
-    /// Nothing yet: the last read made progress, but yielded no records.
+    /// Ask again: frames may have become ready.
     Again,
-    /// Have another thread do that job up to there in the log, with room for so many bytes.
-    Aside(Job, ReplicationOffset, usize),
+    /// Have another thread do that job up to there in the log.
+    Aside(Job, ReplicationOffset),
     /// Have commands wait, and shut the gates.
     Shut,
     /// Ask for an abort, and wait for what is decided.
@@ -117,7 +116,7 @@ impl Outgoing {
             // A copy of a slot has what came before; what comes after it must be heard.
             core.migrations.owns_log |= !core.effects.is_logged();
             core.effects.keep_log(true);
-            (core.shared.address_of(target), Reader::new(&core.engine, migration))
+            (core.shared.address_of(target), Reader::new(migration))
         };
         tracing::info!(migration = migration.id.0, slots = migration.slot_count(), to = %address, "Sending slots");
         let greeting = MigrationGreeting {
@@ -167,8 +166,8 @@ impl Outgoing {
         });
     }
 
-    /// Makes ready what was read; for how many bytes there was no room, if any.
-    fn say(&mut self, Reading { mut records, sum }: Reading) -> Option<usize> {
+    /// Makes records ready.
+    fn send_records(&mut self, mut records: Bytes) {
         let keys = self.reader.as_ref().map_or(0, Reader::keys);
         while !records.is_empty() {
             let part = records.split_to(records.len().min(PART));
@@ -177,13 +176,21 @@ impl Outgoing {
                 Frame::Records(MigrationRecords { start: self.sent, records: part, keys }),
             );
         }
-        match sum.map(|sum| sum.map(wire::sum_out)) {
-            Ok(None) => {}
-            Ok(Some(sum)) => self.send(wire::sum_length(&sum), Frame::Sum(sum)),
-            Err(Stop::Failed(reason)) => self.machine.hear(now(), Said::Failed(reason)),
-            Err(Stop::Lacks(bytes)) => return Some(bytes),
+    }
+
+    /// Makes ready what was read.
+    fn say(&mut self, reading: Result<Reading, AbortReason>) {
+        let reading = match reading {
+            Ok(reading) => reading,
+            Err(reason) => return self.machine.hear(now(), Said::Failed(reason)),
+        };
+        self.machine.note_read(reading.copied);
+        for records in reading.records {
+            self.send_records(records);
         }
-        None
+        for sum in reading.sums {
+            self.send(wire::sum_length(&sum), Frame::Sum(sum));
+        }
     }
 
     /// What the slots hold behind their shut gates.
@@ -284,7 +291,7 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
                 }
             }
             Next::Again => {}
-            Next::Aside(job, end, room) => read_aside(core, id, job, end, room).await,
+            Next::Aside(job, end) => read_aside(core, id, job, end).await,
             Next::Shut => shut(core, id).await,
             Next::GiveUp(reason) => {
                 if reason == AbortReason::PauseOverrun {
@@ -304,23 +311,20 @@ async fn tell(core: &Shares, id: MigrationId, out: &mpsc::UnboundedSender<Migrat
     }
 }
 
-/// Has another thread copy what is long.
-async fn read_aside(core: &Shares, id: MigrationId, job: Job, end: ReplicationOffset, room: usize) {
+/// Has other threads do a job. The frames of the last one are sent meanwhile.
+async fn read_aside(core: &Shares, id: MigrationId, job: Job, end: ReplicationOffset) {
     let reader =
         core.borrow_mut().migrations.outgoing.get_mut(&id).and_then(|outgoing| outgoing.reader.take());
     let Some(mut reader) = reader else { return };
     let (engine, effects) = (Arc::clone(&core.borrow().engine), Arc::clone(&core.borrow().effects));
-    let work = move || {
-        let origin = Origin { engine: &engine, seat: &engine.seat(), log: &effects.log, end };
-        (reader.read(job, origin, Some(room)), reader)
-    };
-    let done = spawn_blocking(work).await;
-    let core = &mut *core.borrow_mut();
+    let rate = core.borrow().shared.rules().migration_max_rate;
+    let work = move || (reader.read(job, &engine, &effects.log, end, rate), reader);
     // An error means that the node is stopping.
-    if let (Ok((reading, reader)), Some(outgoing)) = (done, core.migrations.outgoing.get_mut(&id)) {
-        outgoing.reader = Some(reader);
-        // What is still lacking the next job finds again.
-        core.note_read(id, job, reading);
+    let Ok((reading, reader)) = spawn_blocking(work).await else { return };
+    let was_blocked = reading.as_ref().is_ok_and(|reading| reading.was_blocked);
+    core.borrow_mut().note_read(id, job, reader, reading);
+    if was_blocked {
+        sleep(PAUSE).await;
     }
 }
 
@@ -419,14 +423,19 @@ impl Core {
             .outgoing
             .iter()
             .any(|(other, outgoing)| *other != id && outgoing.machine.is_pausing());
-        let log_end = self.effects.log.end();
+        // One round at a time has all the workers.
+        let other_reads = self.migrations.outgoing.values().any(|outgoing| outgoing.reader.is_none());
         let Some(outgoing) = self.migrations.outgoing.get_mut(&id) else { return Next::Over };
-        if let Some(frame) = outgoing.ready.pop_front() {
+        // A round that ended during another migration's handover must not get ahead of that one's last records.
+        if (!others_wait || outgoing.machine.is_pausing())
+            && let Some(frame) = outgoing.ready.pop_front()
+        {
             return Next::Frame(frame);
         }
-        let end = outgoing.shut.unwrap_or(log_end);
+        let end = outgoing.shut.unwrap_or_else(|| self.effects.log.end());
         let Some(reader) = &outgoing.reader else { return Next::Over };
-        let (shut, rests) = (outgoing.shut.is_some(), self.migrations.pace.pauses(clock::monotonic()));
+        let shut = outgoing.shut.is_some();
+        let rests = other_reads || self.migrations.pace.pauses(clock::monotonic());
         let facts = Facts { shut, others_wait, rests, ..reader.facts(end) };
         let keys = reader.keys();
         outgoing.report(&facts, keys);
@@ -437,9 +446,18 @@ impl Core {
             || self.member.as_ref().is_some_and(|(_, member)| member.commit() >= end);
         match outgoing.machine.step_with_receipts(now(), &facts, are_committed) {
             Step::Wait => Next::Nothing,
-            Step::Read => self.read_for(id, Job::Read, end).unwrap_or(Next::Nothing),
-            Step::MakeUp => self.read_for(id, Job::MakeUp, end).unwrap_or(Next::Nothing),
-            Step::Follow => self.read_for(id, Job::Follow, end).unwrap_or(Next::Again),
+            // A script has the global lock. The reader stays here, so that the target gets its pings.
+            Step::Read | Step::MakeUp if self.seat.try_turn().is_none() => Next::Nothing,
+            Step::Read => Next::Aside(Job::Read, end),
+            Step::MakeUp => Next::Aside(Job::MakeUp, end),
+            Step::Follow => {
+                let Some(reader) = outgoing.reader.as_mut().filter(|reader| reader.is_near(end)) else {
+                    return Next::Aside(Job::Follow, end);
+                };
+                let reading = reader.read(Job::Follow, &self.engine, &self.effects.log, end, None);
+                outgoing.say(reading);
+                Next::Again
+            }
             Step::Ping => Next::Frame(Frame::Records(MigrationRecords {
                 start: outgoing.sent,
                 records: Bytes::new(),
@@ -449,7 +467,7 @@ impl Core {
             Step::Conclude => {
                 self.shared.migrations.note(id, |progress| progress.stage = Stage::Granted);
                 let records = std::mem::take(&mut outgoing.checkpoints);
-                outgoing.say(Reading { records, sum: Ok(None) });
+                outgoing.send_records(records);
                 outgoing.ready.push_back(Frame::End(outgoing.conclusion(&self.engine)));
                 Next::Again
             }
@@ -457,26 +475,21 @@ impl Core {
         }
     }
 
-    /// Does a job as far as that is quick; what comes of it, if anything.
-    fn read_for(&mut self, id: MigrationId, job: Job, end: ReplicationOffset) -> Option<Next> {
-        let origin = Origin { engine: &self.engine, seat: &self.seat, log: &self.effects.log, end };
-        let reader = self.migrations.outgoing.get_mut(&id)?.reader.as_mut()?;
-        let reading = reader.read(job, origin, None);
-        let again = reader.has_advanced().then_some(Next::Again);
-        match self.note_read(id, job, reading) {
-            Some(lacks) => Some(Next::Aside(job, end, lacks)),
-            None => self.migrations.outgoing.get_mut(&id)?.ready.pop_front().map(Next::Frame).or(again),
-        }
-    }
-
-    /// [`Outgoing::say`], and the pause that the reading has earned.
-    fn note_read(&mut self, id: MigrationId, job: Job, reading: Reading) -> Option<usize> {
-        let outgoing = self.migrations.outgoing.get_mut(&id)?;
-        let (before, lacks) = (outgoing.sent, outgoing.say(reading));
+    /// Takes the reader back with what it has read, and notes the pause that this has earned.
+    fn note_read(
+        &mut self,
+        id: MigrationId,
+        job: Job,
+        reader: Reader,
+        reading: Result<Reading, AbortReason>,
+    ) {
+        let Some(outgoing) = self.migrations.outgoing.get_mut(&id) else { return };
+        let before = outgoing.sent;
+        outgoing.reader = Some(reader);
+        outgoing.say(reading);
         if job == Job::Read {
             let rate = self.shared.rules().migration_max_rate;
             self.migrations.pace.copied(clock::monotonic(), outgoing.sent - before, rate);
         }
-        lacks
     }
 }

@@ -11,6 +11,7 @@ use nuthatch_cluster::standby::sender::Sender;
 use nuthatch_engine::effect::record::Group;
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset};
 use nuthatch_proto::slot::Slot;
+use nuthatch_storage::Workers;
 
 use super::ingest::{next_record, retain};
 use super::{LocalPrimary, stores_ancestry};
@@ -127,7 +128,8 @@ impl Source {
             .filter(|copier| sender.copying().is_some() && copier.in_progress() == sender.copying());
         let mut copier = resumed.unwrap_or_else(|| {
             sender.restart_copy();
-            Copier::new(sender.to_copy().take(SLOTS_PER_COPIER).collect(), log.end(), false)
+            // A link has one slot in progress, because the standby buffers it beside its old copy.
+            Copier::new(sender.to_copy().take(SLOTS_PER_COPIER).collect(), log.end(), false, Workers::new(1))
         });
         let (mut offset, mut records, mut sent) = (copier.cursor().0, Vec::new(), BTreeSet::new());
         // If the log has left the copier behind, its slot starts over.
