@@ -57,7 +57,7 @@ impl<'a> Group<'a> {
     pub fn read(bytes: &'a [u8]) -> Result<Option<Self>, Malformed> {
         // A replica asks this twice of every record. Most are short, and either plain or a forwarded write.
         match *bytes {
-            [0..0x80, head, ..] if head != HEAD => Ok(None),
+            [0..0x80, head, ..] | [0x80..=0xFF, 0..0x80, head, ..] if head != HEAD => Ok(None),
             [
                 len @ 14..0x80,
                 HEAD,

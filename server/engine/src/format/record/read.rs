@@ -108,23 +108,22 @@ impl<'a> Record<'a> {
     }
 
     /// Of which slot the record is that the bytes begin with, and how many it takes; nothing else of it is looked at.
+    #[inline]
     pub fn slot_of(bytes: &'a [u8]) -> Result<Option<(Slot, usize)>, Malformed> {
-        let Some((mut fields, taken)) = frame(bytes)? else { return Ok(None) };
-        Ok(Some((fields.begin()?.2, taken)))
+        Ok(header(bytes)?.map(|(_, place, taken)| (place.slot, taken)))
     }
 
     /// The same with its class and database.
     #[inline]
     pub(crate) fn classify(bytes: &[u8]) -> Result<Option<(Class, Place, usize)>, Malformed> {
-        let Some((mut fields, taken)) = frame(bytes)? else { return Ok(None) };
-        let (head, db, slot) = fields.begin()?;
+        let Some((head, place, taken)) = header(bytes)? else { return Ok(None) };
         let class = match head & ((1 << KIND_BITS) - 1) {
             kind::GROUP => Class::GroupHeader,
             kind::STREAM | kind::RENAME | kind::SET_OBJECT => Class::MayServeReader,
             kind::SWAP_SLOT | kind::FLUSH_SLOT | kind::RESERVE => Class::Slow,
             _ => Class::Plain,
         };
-        Ok(Some((class, Place { db, slot }, taken)))
+        Ok(Some((class, place, taken)))
     }
 
     /// The definitions in the record that the bytes begin with, if that is a whole record of search indexes.
@@ -208,6 +207,32 @@ impl<'a> Record<'a> {
         }
         Ok(Self { db, slot, change })
     }
+}
+
+/// The head, place and length of a whole record. One thread reads these of all records, so the usual forms have a short path.
+#[inline(always)]
+fn header(bytes: &[u8]) -> Result<Option<(u8, Place, usize)>, Malformed> {
+    let (taken, body) = match bytes {
+        [len @ 4..0x80, body @ ..] => (1 + usize::from(*len), body),
+        [low @ 0x80..=0xFF, high @ 1..0x80, body @ ..] => {
+            (2 + usize::from(low & 0x7F) + (usize::from(*high) << 7), body)
+        }
+        _ => return any_header(bytes),
+    };
+    if let [head, db @ 0..0x80, low, high, ..] = *body
+        && head >> KIND_BITS == VERSION
+        && taken <= bytes.len()
+        && let Some(slot) = Slot::new(u16::from_le_bytes([low, high]))
+    {
+        return Ok(Some((head, Place { db: db.into(), slot }, taken)));
+    }
+    any_header(bytes)
+}
+
+fn any_header(bytes: &[u8]) -> Result<Option<(u8, Place, usize)>, Malformed> {
+    let Some((mut fields, taken)) = frame(bytes)? else { return Ok(None) };
+    let (head, db, slot) = fields.begin()?;
+    Ok(Some((head, Place { db, slot }, taken)))
 }
 
 /// The fields of the record that the bytes begin with, and how many it takes; `None` if they end within it.
@@ -392,5 +417,24 @@ impl<'a> Fields<'a> {
     fn score(&mut self) -> Result<f64, Malformed> {
         let score = f64::from_le_bytes(self.array("score")?);
         if score.is_nan() { Err(Malformed::Value("score")) } else { Ok(score) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_short_path_reads_the_same_headers() {
+        let edges = [0, 1, 3, 4, VERSION << KIND_BITS, 0x7F, 0x80];
+        for number in 0..edges.len().pow(6) {
+            let mut bytes = [0; 131];
+            for (byte, position) in bytes.iter_mut().zip(0..6) {
+                *byte = edges[number / edges.len().pow(position) % edges.len()];
+            }
+            for len in [5, 131] {
+                assert_eq!(header(&bytes[..len]), any_header(&bytes[..len]), "{bytes:?}");
+            }
+        }
     }
 }

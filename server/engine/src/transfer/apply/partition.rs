@@ -13,8 +13,10 @@ use crate::store::slot::Place;
 /// Copying so many bytes takes about as long as applying a short record.
 const BYTES_PER_COST: usize = 1024;
 
+const USUAL_RECORDS: usize = 256;
+
 /// The records of some slots, in their order.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Partition<'a> {
     records: Vec<&'a [u8]>,
     cost: usize,
@@ -32,13 +34,15 @@ pub struct Partitions<'a> {
 impl<'a> Partitions<'a> {
     /// So many empty partitions, and at least one.
     pub fn new(count: usize) -> Self {
-        let parts = (0..count.max(1)).map(|_| Partition::default()).collect();
+        let parts = (0..count.max(1))
+            .map(|_| Partition { records: Vec::with_capacity(USUAL_RECORDS), cost: 0 })
+            .collect();
         Self { parts, streams: Vec::new(), has_slow_record: false }
     }
 
     /// Adds the whole records among these, and returns their length.
     pub fn add(&mut self, records: &'a [u8]) -> Result<usize, Unapplied> {
-        let count = self.parts.len();
+        let count = self.parts.len() as u32;
         let mut at = 0;
         while let Some((class, place, len)) =
             Record::classify(&records[at..]).map_err(|why| Unapplied::Malformed { at, why })?
@@ -51,7 +55,7 @@ impl<'a> Partitions<'a> {
                 Class::MayServeReader if self.streams.last() != Some(&place) => self.streams.push(place),
                 Class::MayServeReader | Class::Plain => {}
             }
-            let part = &mut self.parts[place.slot.index() % count];
+            let part = &mut self.parts[(u32::from(place.slot.number()) % count) as usize];
             part.records.push(record);
             part.cost += 1 + len / BYTES_PER_COST;
         }

@@ -3,7 +3,7 @@
 //! A replica does that under the global lock, and logs the batch before it releases the lock. So readers, snapshots and a promotion
 //! see whole batches. Slots that no client can read need only the caller's execution guard.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nuthatch_budget::Share;
@@ -33,8 +33,8 @@ const LOCKED_COST_MAX: usize = 8 * 1024;
 /// A worker's part of a round of a resync or a migration.
 const ROUND_PER_WORKER: usize = 128 * 1024;
 
-/// After a failed attempt at the global lock, which has stopped other threads, the next one waits so many times as long.
-const BACKOFF_FACTOR: u32 = 16;
+/// A failed attempt at the global lock has stopped readers in vain, so the next one waits this long.
+const BACKOFF: Duration = Duration::from_millis(32);
 
 /// How a replica shares its time between the workers and its readers.
 #[derive(Debug, Default, Clone, Copy)]
@@ -121,8 +121,13 @@ impl Target {
         });
         let is_applied = outcome == Some(true);
         let took = began.elapsed();
-        // Readers get at least half of the time.
-        let pause = took * if is_applied { u32::from(has_readers) } else { BACKOFF_FACTOR };
+        let pause = match (is_applied, has_readers) {
+            // Readers get at least half of the time.
+            (true, true) => took,
+            (true, false) => Duration::ZERO,
+            (false, true) => BACKOFF,
+            (false, false) => PATIENCE,
+        };
         self.sharing.lock().serial_until = Some(began + took + pause);
         is_applied
     }
