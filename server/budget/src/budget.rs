@@ -221,7 +221,10 @@ impl<P: Process> Budget<P> {
     }
 
     pub fn set(&self, account: Account, bytes: u64) {
-        self.accounts[account as usize].store(bytes, Relaxed);
+        // Every write reads the accounts, and every batch sets that of the log.
+        if self.get(account) != bytes {
+            self.accounts[account as usize].store(bytes, Relaxed);
+        }
     }
 
     /// Changes one part of an account.
@@ -458,6 +461,15 @@ impl<P: Process> Budget<P> {
         }
         let most = configured.min((most / MIB * MIB).max(HISTORY_MIN) as usize);
         BacklogSize { history: most.min(Share::History.of(limits.lowest()).max(HISTORY_MIN) as usize), most }
+    }
+
+    /// The same for a shard's backlog, which by default grows with the limit: a larger shard takes longer to copy again.
+    pub fn shard_backlog_size(&self, configured: usize) -> BacklogSize {
+        let limits = self.limits();
+        let grows = limits.has_default_backlog && limits.lowest() != UNLIMITED;
+        let share = if grows { Share::Lag.of(limits.lowest()) as usize } else { 0 };
+        let size = self.backlog_size(configured.max(share));
+        BacklogSize { history: size.history.min(configured), ..size }
     }
 
     /// What the backlogs would drop for data that cannot be evicted.

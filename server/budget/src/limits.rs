@@ -49,6 +49,8 @@ pub enum Share {
     Buffers,
     /// The default backlog at its largest.
     Backlog,
+    /// What a shard's default backlog may grow to for a replica that is behind, if that exceeds the option's default.
+    Lag,
     /// What it keeps beyond the needs of its consumers.
     History,
     /// The distance between two marks, and the holes that are not worth a walk over all keys.
@@ -63,6 +65,8 @@ pub enum Share {
     Kernel,
     /// What the node keeps, whatever else runs in its container.
     Own,
+    /// The growth of all IO threads' caches of free blocks.
+    ThreadCaches,
     /// The unsent bytes in one client's socket.
     Socket,
 }
@@ -78,11 +82,13 @@ impl Share {
                 Self::Own => 4,
                 Self::Clients => 8,
                 Self::Read => 10,
+                Self::Lag => 20,
                 Self::SmallRequests | Self::BesideSlots => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
                 Self::History => 128,
                 Self::Margin => 256,
+                Self::ThreadCaches => 1024,
                 Self::Socket => 16_384,
             }
     }
@@ -137,6 +143,11 @@ impl Limits {
 
     pub fn allowed_holes(self) -> u64 {
         Share::Step.of(self.lowest()).max(MIB)
+    }
+
+    /// By how much a thread's cache of free blocks may grow.
+    pub fn cache_growth(self) -> u64 {
+        (Share::ThreadCaches.of(self.lowest()) / self.threads.max(1)).min(THREAD_MARGIN)
     }
 
     /// A smaller change between two measurements counts as none.

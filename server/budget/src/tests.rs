@@ -349,3 +349,17 @@ fn writers_go_on_as_fast_as_compression_frees_memory() {
     assert_eq!(loaded, DataState::Settling { ceiling: 65 * MIB });
     assert_eq!(loaded.next(66 * MIB, report), DataState::Compressing { ceiling: 67 * MIB });
 }
+
+#[test]
+fn the_default_backlog_of_a_large_shard_may_grow_but_keeps_no_more_history() {
+    let size_in_mib = |process, has_default_backlog| {
+        let model = Model::with_limit(process, true);
+        model.configure(Limits { has_default_backlog, ..model.limits() });
+        let size = model.shard_backlog_size(64 << 20);
+        [size.history >> 20, size.most >> 20]
+    };
+    assert_eq!(size_in_mib(1_024 * MIB, true), [8, 64]);
+    assert_eq!(size_in_mib(100_000 * MIB, true), [64, 5_000]);
+    assert_eq!(size_in_mib(100_000 * MIB, false), [64, 64]);
+    assert_eq!(size_in_mib(Limits::NONE.process, true), [64, 64]);
+}

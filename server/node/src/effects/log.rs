@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use nuthatch_budget::Account;
 use nuthatch_cluster::standby::checkpoint::Table;
+use nuthatch_engine::internal::Padded;
 use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -42,14 +43,14 @@ use crate::sys::memory::{self, BUDGET};
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct EffectLog {
-    ring: Mutex<Ring>,
+    ring: Padded<Mutex<Ring>>,
     subscriber: Option<Arc<dyn Subscriber>>,
     /// How many records came from other nodes.
     received: AtomicU64,
     /// Where that ends, for who does not want to wait for it.
-    tip: AtomicU64,
+    tip: Padded<AtomicU64>,
     /// The threads' own.
-    lanes: RwLock<Vec<Arc<Lane>>>,
+    lanes: Padded<RwLock<Vec<Arc<Lane>>>>,
     slots: Box<[SlotStatus]>,
     /// Somebody has been told that the log has grown, and has not looked since.
     told: AtomicBool,
@@ -93,11 +94,11 @@ pub(crate) enum Found {
 impl Default for EffectLog {
     fn default() -> Self {
         Self {
-            ring: Mutex::default(),
+            ring: Padded::default(),
             subscriber: None,
             received: AtomicU64::new(0),
-            tip: AtomicU64::new(0),
-            lanes: RwLock::default(),
+            tip: Padded::default(),
+            lanes: Padded::default(),
             slots: (0..SLOT_COUNT).map(|_| SlotStatus::default()).collect(),
             told: AtomicBool::new(false),
             grown: Notify::new(),
@@ -143,6 +144,11 @@ impl EffectLog {
             drop(ring);
             memory::wake();
         }
+    }
+
+    /// Where the log would begin if its capacity were so many bytes.
+    pub(crate) fn start_of_last(&self, bytes: usize) -> u64 {
+        self.ring.lock().start_of_last(bytes)
     }
 
     /// How many bytes are kept at most.

@@ -34,7 +34,10 @@ pub(super) fn standby(page: &mut Page, source: &Source<'_>) {
         ("standby_behind_bytes", &links.behind),
         ("standby_uncompressed_bytes", &state.record_bytes.load(Relaxed)),
         ("standby_compressed_bytes", &state.frame_bytes.load(Relaxed)),
-        ("standby_backlog_bytes", &node.effects.log.capacity()),
+        (
+            "standby_backlog_bytes",
+            &node.config.settings().replication.backlog.min(node.effects.log.capacity() as u64),
+        ),
         ("standby_logged_bytes", &node.effects.log.tip().0),
         ("standby_link_error", &links.error.unwrap_or_default()),
     ]);

@@ -14,7 +14,7 @@ use crate::sys::memory::BUDGET;
 
 impl Core {
     pub(super) fn backlog_size(&self) -> BacklogSize {
-        BUDGET.backlog_size(self.backlog_wanted())
+        BUDGET.shard_backlog_size(self.backlog_wanted())
     }
 
     pub(super) fn set_capacity(&self) {
@@ -34,11 +34,16 @@ impl Core {
         self.set_capacity();
         let (start, end) = self.effects.log.span();
         let size = self.backlog_size();
-        let unneeded = self.retention.update(now, consumers, start.0..end.0, size);
+        let mut unneeded = self.retention.update(now, consumers, start.0..end.0, size);
         // Standbys and leaving slots read the log without telling this thread where.
-        if !self.effects.is_paired() && !self.migrations.has_outgoing() {
-            self.effects.log.release_before(ReplicationOffset(unneeded));
+        if self.effects.is_paired() || self.migrations.has_outgoing() {
+            let kept = self.backlog_wanted();
+            if size.most <= kept {
+                return;
+            }
+            unneeded = unneeded.min(self.effects.log.start_of_last(kept));
         }
+        self.effects.log.release_before(ReplicationOffset(unneeded));
     }
 
     fn consumers(&self) -> Option<Consumers> {

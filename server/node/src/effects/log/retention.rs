@@ -10,6 +10,9 @@ use nuthatch_proto::ids::Timestamp;
 /// A delayed position is between one and two times so many milliseconds old.
 const DELAY_MS: u64 = 1000;
 
+/// That position and the history together keep no more bytes, however far the backlog may grow for a consumer that is behind.
+const DELAYED_MAX: u64 = 64 * 1024 * 1024;
+
 const UPDATE_MS: u64 = 100;
 
 /// What is known of a backlog's consumers.
@@ -73,7 +76,8 @@ impl Retention {
             self.noted_at = now.0;
         }
         if consumers.may_lag_unseen {
-            needed = needed.min(self.delayed[0]);
+            let earliest = needed.saturating_sub(DELAYED_MAX.saturating_sub(size.history as u64));
+            needed = self.delayed[0].clamp(earliest, needed);
         }
         if size.history >= size.most { 0 } else { needed.saturating_sub(size.history as u64) }
     }
@@ -116,5 +120,13 @@ mod tests {
             retention.update(Timestamp(1000 * second), consumers, 0..20 * second, SIZE)
         });
         assert_eq!(kept_from, [0, 10, 30, 50]);
+    }
+
+    #[test]
+    fn fast_writes_do_not_fill_a_large_backlog() {
+        let end = 10 * DELAYED_MAX;
+        let consumers = Consumers { oldest: end, are_all_present: true, may_lag_unseen: true };
+        let size = BacklogSize { most: usize::MAX, ..SIZE };
+        assert_eq!(Retention::default().update(Timestamp(1000), consumers, 0..end, size), end - DELAYED_MAX);
     }
 }

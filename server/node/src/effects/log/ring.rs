@@ -25,6 +25,9 @@ pub(super) const LONG: usize = 4 * CHUNK;
 /// The callers of [`Ring::release_before`] call it about ten times a second.
 const RELEASES_PER_FREE: u32 = 8;
 
+/// How many bytes of chunks one release frees. Writers wait for the ring meanwhile.
+const FREE_MAX: u64 = 64 * 1024 * 1024;
+
 /// Records that stand one behind the other, and stay as they are.
 #[derive(Debug)]
 struct Chunk {
@@ -98,6 +101,11 @@ impl Ring {
         self.chunks.front().map_or(self.end - self.newest.len() as u64, |chunk| chunk.start)
     }
 
+    /// Where the last so many bytes begin, not counting the longest record among them.
+    pub(super) fn start_of_last(&self, bytes: usize) -> u64 {
+        self.end.saturating_sub(bytes as u64 + self.longest.1 as u64)
+    }
+
     /// Puts records at the end, which stay together.
     pub(crate) fn add(&mut self, records: &[u8]) {
         if self.newest.len() + records.len() > self.newest.capacity() {
@@ -169,7 +177,8 @@ impl Ring {
     }
 
     fn free_before(&mut self, offset: u64) {
-        while self.oldest_ends_by(offset) && self.drop_oldest() {}
+        let enough = self.start() + FREE_MAX;
+        while self.start() < enough && self.oldest_ends_by(offset) && self.drop_oldest() {}
     }
 
     /// Frees so many bytes of the oldest records, whether they are needed or not.
