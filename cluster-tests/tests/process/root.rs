@@ -4,6 +4,7 @@
 
 mod admission;
 mod backup;
+mod balancing;
 mod client;
 #[cfg(target_os = "linux")]
 mod clocks;
@@ -28,6 +29,7 @@ mod full_cache;
 mod functions;
 mod http;
 mod inspection;
+mod joining;
 mod large_requests;
 mod large_values;
 #[cfg(target_os = "linux")]

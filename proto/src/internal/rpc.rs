@@ -48,6 +48,7 @@ mod tests {
             time: Some(0),
             wall_offset: -2,
             loaded: Some(ReplicationPosition { epoch: 1, offset: 2 }),
+            has_more: false,
         };
         assert_eq!(frame.encode_to_vec(), bytes);
         assert_eq!(PrimaryFrame::decode(bytes), Ok(frame));

@@ -7,11 +7,13 @@ pub use crate::intent::reconcile::{Step, next_steps};
 pub use crate::intent::request::Plan;
 pub use crate::placement::replicas::assign_replicas;
 pub use crate::placement::single::form_single_shard;
+pub use crate::replication::flow::{Flow, Lag};
 pub use crate::topology::change::kinds::TopologyChange;
 pub use crate::topology::ports::PortKind;
 pub use crate::topology::property::{Property, Seeds};
 pub use crate::topology::proposal::apply::Proposal;
 pub use crate::topology::scripts::ScriptRecords;
+pub use crate::window::{WINDOW_MAX, Window};
 
 /// Recovers the outcome of forwarded requests after a failover.
 pub mod receipts {

@@ -24,3 +24,4 @@ pub mod routing;
 pub mod standby;
 pub mod topology;
 pub mod views;
+mod window;

@@ -30,6 +30,7 @@ pub const AT_ONCE: usize = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// How much may be on its way, or not yet on the target's whole in-sync set, while slots are copied; and as much again of changes.
+    /// A fast or long link gets up to four times as much.
     pub window: u64,
     /// How much may be missing when the gates are shut.
     pub lag: u64,

@@ -11,6 +11,10 @@ use super::Limits;
 use crate::mutation::Mutation;
 use crate::replication::timing::Time;
 use crate::topology::AbortReason;
+use crate::window::Window;
+
+/// How many times [`Limits::window`] the window may grow to. Both nodes may have to buffer all of it.
+const WINDOW_GROWTH: u64 = 4;
 
 /// For how many milliseconds writers that are slowed down go on between two waits.
 const RELEASE_MS: u64 = 2;
@@ -109,6 +113,7 @@ pub struct Source {
     shut: Time,
     sent: u64,
     held: u64,
+    window: Window,
     /// Up to where a few bytes may be much work for the target, which is not to fall into the pause: sums, the end of a long record.
     heavy: u64,
     /// A place in the stream, and when it was sent.
@@ -136,6 +141,7 @@ impl Source {
             shut: now,
             sent: 0,
             held: 0,
+            window: Window::new(now, limits.window),
             heavy: 0,
             probe: None,
             round_trip_ms: 0,
@@ -151,13 +157,20 @@ impl Source {
             self.displaced += bytes;
         }
         self.sent += bytes;
+        self.window.note_sent(now, self.sent);
         // Only one long record is so far beyond the window.
-        if self.phase == Phase::Sending(None) || self.sent - self.held > 2 * self.limits.window {
+        if self.phase == Phase::Sending(None) || self.sent - self.held > 2 * self.window() {
             self.heavy = self.sent;
         }
         if self.probe.is_none() && bytes > 0 {
             self.probe = Some((self.sent, now));
         }
+    }
+
+    /// The last step has read so many bytes of keys. It counted as one piece, and may have been many.
+    #[doc(hidden)]
+    pub fn note_read(&mut self, bytes: u64) {
+        self.displaced = self.displaced.saturating_sub(bytes.saturating_sub(PIECE));
     }
 
     /// The connection to the target is gone.
@@ -171,6 +184,7 @@ impl Source {
         match said {
             Said::Ready if self.phase == Phase::Greeting => self.phase = Phase::Sending(None),
             Said::Held(end) if end <= self.sent => {
+                self.window.note_acked(now, end);
                 if end > self.held {
                     (self.held, self.advanced) = (end, now);
                 }
@@ -261,14 +275,18 @@ impl Source {
         if facts.copied { 0 } else { facts.owed.max(self.displaced) }
     }
 
+    fn window(&self) -> u64 {
+        self.window.size(self.limits.window.saturating_mul(WINDOW_GROWTH))
+    }
+
     fn has_room(&self) -> bool {
-        self.sent - self.held < self.limits.window
+        self.sent - self.held < self.window()
     }
 
     /// The log has a window of its own behind the last keys: most of it may be about other slots, and it is not kept for long.
     fn follow(&mut self) -> Step {
         let from = self.held.max(*self.followed.get_or_insert(self.sent));
-        if self.sent - from < self.limits.window { Step::Follow } else { Step::Wait }
+        if self.sent - from < self.window() { Step::Follow } else { Step::Wait }
     }
 
     /// The next step while keys are still to be read.
@@ -384,6 +402,18 @@ mod tests {
         for first in [Facts { others_wait: true, ..COPYING }, Facts { rests: true, ..COPYING }] {
             assert_eq!(source.step(Time(5), &first), Step::Wait);
         }
+    }
+
+    #[test]
+    fn the_window_grows_for_a_distant_target() {
+        let mut source = ready();
+        for now in (0..10).map(|round| Time(3 + 20 * round)) {
+            source.hear(now, Said::Held(source.sent));
+            while source.step(now, &COPYING) == Step::Read {
+                source.note_sent(now, PIECE);
+            }
+        }
+        assert_eq!(source.sent - source.held, WINDOW_GROWTH * Limits::default().window);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::*;
 use crate::topology::{Grant, Shard, ShardState};
 
 mod failover;
+mod flow;
 mod handover;
 mod resync;
 

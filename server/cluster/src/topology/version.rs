@@ -31,7 +31,8 @@ impl ClusterVersion {
     /// Adds one copy of a message for all subscribers of an entry node, reports of messages that a node has missed,
     /// the commands on Memcached items, and search indexes.
     pub const V6: Self = Self(6);
-    /// Adds the memory that a replica asks its primary to free.
+    /// Adds the memory that a replica asks its primary to free, its reports of the bytes that it has read, and one
+    /// acknowledgement for several appends.
     pub const V7: Self = Self(7);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V7;

@@ -21,6 +21,7 @@ mod recovery;
 mod serve;
 pub(crate) mod standby;
 pub(crate) mod switch;
+mod throttle;
 mod ticks;
 mod timed_frame;
 mod walker;

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub(crate) enum Total {
     ReplicationBytesIn,
     ReplicationBytesOut,
+    /// For how long the replies to writes have waited for joining replicas.
+    WritesThrottledMilliseconds,
     MigrationBytesIn,
     MigrationBytesOut,
     ActivelyExpiredKeys,
@@ -22,6 +24,8 @@ pub(crate) enum Total {
     ParallelBatches,
     /// Batches that were queued by `user-cpu-weight`.
     QueuedBatches,
+    /// Connections that changed their IO thread.
+    MovedConnections,
     /// How often the reply buffer of a thread outgrew what it keeps, and was shrunk again.
     OversizedReplyBuffers,
     SlowCommands,

@@ -37,7 +37,7 @@ use crate::sys::memory::Exempt;
 pub(crate) const MESSAGE_MAX: usize = 16 * 1024 * 1024;
 
 /// How many bytes of a stream of data may be under way. A connection that takes so much is served by the thread that copies.
-pub(super) const BULK_WINDOW: u32 = 4 * 1024 * 1024;
+pub(crate) const BULK_WINDOW: u32 = 4 * 1024 * 1024;
 
 /// How many bytes of it may be in one piece. Each takes a call of the system on both sides.
 const BULK_FRAME: u32 = 1024 * 1024;

@@ -1,5 +1,8 @@
 //! Steps that stop nodes, or disturb their clocks, disks and links.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use nuthatch_harness::{Server, eventually};
 
 use super::{Async, Log, Pair, Run, Saves};
@@ -195,14 +198,21 @@ pub(super) fn break_link(run: &mut Run<'_>) {
     run.write_keys(10);
 }
 
-/// With so small a backlog, a short interruption needs a full resync.
+/// With so small a backlog, a short interruption needs a full resync. A cluster's replica is slow at it, so writers may wait.
 pub(super) fn shrink_backlog(run: &mut Run<'_>) {
     run.deployment.configure(&[("repl-backlog-size", "16kb")]);
     if run.deployment.has(Pair) {
         break_link(run);
     } else {
         let shard = run.rng.below(run.deployment.shards.len());
-        run.pause_node(run.deployment.shards[shard].members[1]);
+        let index = run.deployment.shards[shard].members[1];
+        run.pause_node(index);
+        for _ in 0..8 {
+            sleep(Duration::from_millis(10));
+            run.server(index).signal("STOP");
+            sleep(Duration::from_millis(50));
+            run.server(index).signal("CONT");
+        }
         run.write_keys(10);
     }
     // A size that is set is kept in full, and counts towards `memory-limit`.

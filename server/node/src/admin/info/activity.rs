@@ -111,9 +111,11 @@ fn requests(page: &mut Page, source: &Source<'_>, sums: &Sums) {
     let calls = |name: &str| lookup(name.as_bytes()).map_or(0, |spec| sums.command(spec).calls);
     page.fields(&[
         ("unexpected_error_replies", &Total::UnexpectedErrors.get()),
+        ("sync_throttled_ms", &Total::WritesThrottledMilliseconds.get()),
         ("stale_reads_redirected", &Total::StaleReads.get()),
         ("parallel_apply_batches", &Total::ParallelBatches.get()),
         ("cpu_queued_batches", &Total::QueuedBatches.get()),
+        ("io_thread_moved_connections", &Total::MovedConnections.get()),
         ("total_error_replies", &sums.error_replies),
         ("cross_slot_requests", &sums.cross_slot),
         ("dump_payload_sanitizations", &(calls("restore") + calls("restore-asking"))),

@@ -44,7 +44,7 @@ use crate::cluster::replication::wire;
 use crate::cluster::shard;
 use crate::transport::callers::Caller;
 use crate::transport::incoming::{self, Connections, Sorted};
-use crate::transport::peers::{MESSAGE_MAX, PeerAddress, StreamBuffer};
+use crate::transport::peers::{BULK_WINDOW, MESSAGE_MAX, PeerAddress, StreamBuffer};
 use crate::transport::tls::Tls;
 use crate::transport::version;
 
@@ -68,6 +68,9 @@ const HOPS_MAX: u32 = 2;
 const CALLS_KEEPALIVE: Duration = Duration::from_secs(30);
 const DATA_KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// The largest HTTP/2 frame that a migration's source may send. Each costs both sides a system call, and the default is 16 KiB.
+const DATA_FRAME: u32 = 128 * 1024;
+
 /// The cluster port.
 pub(crate) struct ClusterPort {
     /// Bound, at each address.
@@ -90,7 +93,7 @@ impl ClusterPort {
         let listeners = self.sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?;
         let Sorted { calls, data, copies, links } = incoming::accept(listeners, &shared.callers, &self.tls);
         let admission = Admission::new(Arc::clone(shared));
-        tokio::spawn(serve(calls, CALLS_KEEPALIVE, admission.clone(), Arc::clone(shared)));
+        tokio::spawn(serve(calls, CALLS_KEEPALIVE, None, admission.clone(), Arc::clone(shared)));
         tokio::spawn(super::forward::serve(links, admission.clone(), Arc::clone(shared)));
         Ok(DataPort { data, copies, admission })
     }
@@ -107,11 +110,18 @@ impl DataPort {
     /// Serves them until it is dropped.
     pub(crate) async fn serve(self, shared: Arc<Shared>) {
         let replicas = replicate::serve(self.copies, self.admission.clone(), Arc::clone(&shared));
-        tokio::join!(replicas, serve(self.data, DATA_KEEPALIVE, self.admission, shared));
+        tokio::join!(replicas, serve(self.data, DATA_KEEPALIVE, Some(BULK_WINDOW), self.admission, shared));
     }
 }
 
-async fn serve(connections: Connections, keepalive: Duration, admission: Admission, shared: Arc<Shared>) {
+/// `window`: how many bytes a connection may send ahead, instead of the default of 1 MiB.
+async fn serve(
+    connections: Connections,
+    keepalive: Duration,
+    window: Option<u32>,
+    admission: Admission,
+    shared: Arc<Shared>,
+) {
     let inspection = InterceptedService::new(inspect::service(Arc::clone(&shared)), admission.clone());
     let databases =
         InterceptedService::new(inspect::database_service(Arc::clone(&shared)), admission.clone());
@@ -119,6 +129,9 @@ async fn serve(connections: Connections, keepalive: Duration, admission: Admissi
         .max_decoding_message_size(MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_MAX);
     let server = Server::builder()
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window)
+        .max_frame_size(window.and(Some(DATA_FRAME)))
         .http2_keepalive_interval(Some(keepalive))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
         .max_concurrent_streams(CALLS_PER_CONNECTION)

@@ -49,6 +49,7 @@ use super::pace::Pace;
 use super::recovery::{self, Moves, Startup};
 use super::serve::Conversation;
 use super::switch;
+use super::throttle::Throttle;
 use super::ticks::{self, TICK, Ticks};
 use crate::cluster::metadata::gates::Gates;
 use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
@@ -100,6 +101,7 @@ pub(super) struct Core {
     /// How fast slots are copied in them.
     pub(super) pace: Pace,
     pub(super) retention: Retention,
+    pub(super) throttle: Throttle,
     /// Tells the conversations that there may be more to do.
     pub(super) stirred: watch::Sender<()>,
     /// The records of the append that is being taken, and where they begin.
@@ -179,6 +181,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         told: None,
         copied: false,
         retention: Retention::default(),
+        throttle: Throttle::default(),
         startup: Startup::Loading,
         moves: Moves::default(),
         whole_at: None,
@@ -376,6 +379,7 @@ pub(super) fn grown(core: &Shares) {
 fn tick(core: &Shares) -> Instant {
     // Whatever was appended is in the machine's log before it looks at the time.
     grown(core);
+    crate::sys::allocator::collect();
     // What came while this thread did something else is heard first, or those who said it would be taken to be silent.
     let (began, due) = (now(), core.borrow_mut().tick_due.take());
     let late = Duration::from_millis(due.map_or(0, |due| began.since(due)));
@@ -543,6 +547,7 @@ pub(super) fn settle(core: &Shares) {
 /// Says how things stand: to those who look, to the metadata thread, and last to those who are woken by it.
 fn publish(core: &Shares) {
     let core = &mut *core.borrow_mut();
+    core.throttle_writers();
     // First, because whoever is let in goes by it.
     core.rule();
     report(core);

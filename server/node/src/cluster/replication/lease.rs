@@ -59,6 +59,12 @@ mod tests {
     }
 
     #[test]
+    fn a_replica_reports_its_progress_from_version_7() {
+        let received = |bytes: &[u8]| ReplicaFrame::decode(bytes).unwrap().received;
+        assert_eq!([received(b"\x12\x00"), received(b"\x12\x00\x60\x00")], [None, Some(0)]);
+    }
+
+    #[test]
     fn a_replica_has_readers_unless_its_frame_says_otherwise() {
         let has_no_readers = |bytes: &[u8]| ReplicaFrame::decode(bytes).unwrap().has_no_readers;
         assert!(has_no_readers(b"\x12\x00\x70\x01"), "the encoding of version 6");

@@ -84,6 +84,12 @@ pub(super) struct Link {
     expects: bool,
     /// The lease clock when something last came.
     heard: u64,
+    /// The payload of all frames so far, in bytes.
+    received: u64,
+    /// The primary does not need the next acknowledgement.
+    may_skip_ack: bool,
+    /// The lease clock at the last one that was sent.
+    acked_at: u64,
     task: AbortHandle,
 }
 
@@ -126,7 +132,18 @@ impl Link {
             );
             let task = tokio::task::spawn_local(converse(Rc::clone(core), address, greeting, session));
             let (out, copying, whole, expects, heard) = (None, None, false, false, 0);
-            Self { session, out, copying, whole, expects, heard, task: task.abort_handle() }
+            Self {
+                session,
+                out,
+                copying,
+                whole,
+                expects,
+                heard,
+                received: 0,
+                may_skip_ack: false,
+                acked_at: 0,
+                task: task.abort_handle(),
+            }
         };
         let before = core.borrow_mut().link.replace(link);
         // A task that is ended here may be the one that runs: then it ends at its next await.
@@ -201,7 +218,9 @@ async fn begin(
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
     let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
     let mut rounds = Rounds::default();
-    while let Some(PrimaryFrame { frame, time, wall_offset, watermark, loaded }) = reader.next().await? {
+    while let Some(PrimaryFrame { frame, time, wall_offset, watermark, loaded, has_more }) =
+        reader.next().await?
+    {
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         Total::ReplicationBytesIn.add(frame.encoded_len() as u64);
         let is_short = matches!(&frame, Frame::Append(append) if append.records.len() <= SHORT);
@@ -221,6 +240,8 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
         let ours = match &mut core.borrow_mut().link {
             Some(link) if link.session == session => {
                 link.heard = clock::lease();
+                link.received += wire::payload_len(&frame);
+                link.may_skip_ack = has_more;
                 true
             }
             Some(_) | None => false,
@@ -391,6 +412,15 @@ fn take_append(core: &Shares, append: ReplicationAppend, rounds: &mut Rounds) ->
 impl Core {
     /// Sends an acknowledgement, if there is room: the next one says as much.
     pub(super) fn acknowledge(&mut self, ack: &Ack) {
+        let ping_ms = self.timings().ping_ms;
+        if let Some(link) = &mut self.link {
+            let now = clock::lease();
+            // The lease depends on acknowledgements, however long a batch takes.
+            if std::mem::take(&mut link.may_skip_ack) && now < link.acked_at + ping_ms {
+                return;
+            }
+            link.acked_at = now;
+        }
         let lease_ms = self.timings().lease_ms;
         let has_readers = self.shared.replication.has_readers();
         self.applier.set_has_readers(has_readers);
@@ -399,13 +429,16 @@ impl Core {
             bytes @ 1.. if self.shared.view().topology.version() >= ClusterVersion::V7 => bytes,
             _ => 0,
         };
-        if let Some(Link { out: Some(out), .. }) =
+        let reports_progress = self.shared.view().topology.version() >= ClusterVersion::V7;
+        if let Some(Link { out: Some(out), received, .. }) =
             self.link.as_mut().filter(|link| link.session == ack.session)
         {
             let held = self.applier.held();
             let offset = ack.offset.map(|offset| held.map_or(offset, |held| held.min(offset)));
             let ack = wire::ack_out(&Ack { offset, ..*ack });
-            out.say(ReplicaFrame { has_no_readers, memory_demand, ..leased_frame(Said::Ack(ack), lease_ms) });
+            let received = reports_progress.then_some(*received);
+            let frame = leased_frame(Said::Ack(ack), lease_ms);
+            out.say(ReplicaFrame { has_no_readers, memory_demand, received, ..frame });
         }
     }
 

@@ -2,10 +2,10 @@
 //!
 //! What a replica is sent is one stream, and its order says what belongs together: a slot is declared copied after the records
 //! that its copy includes, so the replica passes over records of slots that it does not have yet, and applies those of slots that
-//! it has. So slots are copied one after the other while clients go on ([`copier`]).
+//! it has. So slots are copied a few at a time while clients go on ([`copier`]).
 //!
-//! Nothing is made ready before what was is on its way ([`queue`]). A replica that takes it too slowly finds one day that the
-//! log has gone on without it (`repl-backlog-size`); then the conversation ends and it begins anew.
+//! Nothing is made ready before what was is on its way ([`queue`]). A [`Flow`] sizes the window, and slows the writers for a
+//! replica that joins. One that is stuck falls out of the backlog (`repl-backlog-size`); then the session ends and it resyncs.
 //!
 //! Invariants: frames are whole and in order; one conversation for each life, the newest; the memory of one is bounded by
 //! the backlog and the longest record, and before cluster version 3 by the largest slot.
@@ -14,12 +14,13 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nuthatch_cluster::internal::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::internal::rpc::primary_frame::Frame;
 use nuthatch_proto::internal::rpc::replica_frame::Frame as Said;
-use nuthatch_proto::internal::rpc::{CopyEnd, ReplicaFrame, SlotsCopied};
+use nuthatch_proto::internal::rpc::{CopyEnd, PrimaryFrame, ReplicaFrame, SlotsCopied};
 use nuthatch_proto::slot::Slot;
 use tokio::task::{AbortHandle, spawn_blocking};
 
@@ -33,6 +34,7 @@ use crate::effects::Effects;
 use crate::effects::log::Found;
 use crate::sys::clock;
 use crate::sys::memory::BUDGET;
+use crate::sys::workers::WORKERS;
 use crate::telemetry::totals::Total;
 use crate::transport::direct::{Line, Reader};
 
@@ -43,13 +45,16 @@ mod queue;
 /// do meanwhile goes in one message, and while few do there is nothing to wait for.
 const FEW: u64 = 32 * 1024;
 
-/// Of the log, no more than so many bytes are on their way at a time: pings go behind them, and a replica that has much to do
-/// must hear of its primary in time.
-const ON_THE_WAY_MAX: u64 = 256 * 1024;
-
 /// About how many bytes of slots are read at a time, and which part of a second's worth at most if the rate is limited.
-const BATCH: u64 = 256 * 1024;
+const BATCH: u64 = super::walker::ROUND_MAX;
 const BATCHES_PER_SECOND: u64 = 16;
+
+/// A batch with fewer bytes of slots was held up by a rate limit or a lock, and the writers get the difference.
+const BATCH_SHARE: u64 = 256 * 1024;
+
+/// How many frames are sent in a row before the thread's other tasks run, and share an acknowledgement. Each of those
+/// wakes this thread, which costs as much as to send a frame.
+const FRAMES_PER_TURN: u32 = 6;
 
 /// After how many milliseconds in which a replica says nothing, not even that it still takes something large, its conversation is over.
 const SILENCE_MAX: u64 = 10_000;
@@ -64,6 +69,8 @@ enum Stage {
     Greeted,
     /// The replica is about to say which slots it wants.
     Asking,
+    /// The replica empties these slots, and answers no ping meanwhile.
+    Emptying(Vec<Slot>),
     /// Slots are copied. None while another thread reads some.
     Copying(Option<Box<Copier>>),
     /// The log, as it grows.
@@ -84,6 +91,7 @@ pub(super) struct Conversation {
     /// Up to where it was sent the log.
     cursor: ReplicationOffset,
     ready: Queue,
+    pub(super) flow: Flow,
     acked: ReplicationOffset,
     pub(super) synced: Option<ReplicationOffset>,
     heard: u64,
@@ -154,7 +162,7 @@ impl Conversation {
     pub(super) fn standing(&self) -> Option<(bool, ReplicationOffset, u64)> {
         match self.stage {
             Stage::Greeted => None,
-            Stage::Asking | Stage::Copying(_) => Some((false, self.acked, self.heard)),
+            Stage::Asking | Stage::Emptying(_) | Stage::Copying(_) => Some((false, self.acked, self.heard)),
             Stage::Streaming => Some((true, self.acked, self.heard)),
         }
     }
@@ -163,9 +171,21 @@ impl Conversation {
     pub(super) fn oldest_needed(&self) -> Option<ReplicationOffset> {
         match self.stage {
             Stage::Greeted => None,
-            Stage::Asking | Stage::Copying(_) => Some(self.cursor),
+            Stage::Asking | Stage::Emptying(_) | Stage::Copying(_) => Some(self.ready.sent_to()),
             Stage::Streaming => Some(self.acked.min(self.cursor)),
         }
+    }
+
+    /// How far the replica is behind a log that ends at `end`; none before its stream begins.
+    pub(super) fn lag(&self, end: u64, capacity: u64) -> Option<Lag> {
+        let has_slots = match self.stage {
+            Stage::Greeted | Stage::Asking | Stage::Emptying(_) => return None,
+            Stage::Copying(_) => false,
+            // Only an acknowledgement after the last slot has an offset.
+            Stage::Streaming => self.acked.0 > 0,
+        };
+        let needed = if has_slots { self.acked } else { self.ready.sent_to() };
+        Some(Lag { end, needed: needed.0, capacity, has_slots })
     }
 
     /// Whether the replica has everything, and was heard within so many milliseconds.
@@ -180,9 +200,9 @@ impl Conversation {
     }
 
     /// Whether the replica is to acknowledge something before it is sent more of a log that ends there.
-    fn waits(&self, end: ReplicationOffset) -> bool {
+    fn waits(&self, end: ReplicationOffset, window_max: u64) -> bool {
         let on_the_way = self.on_the_way();
-        on_the_way >= ON_THE_WAY_MAX || (on_the_way > 0 && end.0 - self.cursor.0 < FEW)
+        self.flow.is_full(on_the_way, window_max) || (on_the_way > 0 && end.0 - self.cursor.0 < FEW)
     }
 
     /// The replica goes on with what it was told. Greetings that waited for a cut link come all at once and are all answered: only
@@ -244,7 +264,7 @@ async fn converse(core: Shares, to: Grant, session: Session, line: Line) {
 async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io::Result<()> {
     let Line { reader, writer, .. } = &mut line;
     let mut stirred = core.borrow().stirred.subscribe();
-    let mut has_sent = false;
+    let mut sent_in_turn = 0;
     loop {
         let (mut is_idle, mut is_soon) = (false, false);
         if writer.is_clear() {
@@ -253,9 +273,14 @@ async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io:
             match next {
                 Next::Frame(frame) => {
                     Total::ReplicationBytesOut.add(frame.encoded_len() as u64);
-                    writer.put(timed_frame(frame, &core.borrow()));
-                    // Where one follows the other: ticks and other conversations are for the same thread.
-                    if std::mem::replace(&mut has_sent, true) {
+                    core.borrow_mut().note_sent(to, &frame);
+                    sent_in_turn += 1;
+                    let has_more = sent_in_turn < FRAMES_PER_TURN
+                        && matches!(frame, Frame::Append(_))
+                        && core.borrow().continues_batch(to);
+                    writer.put(PrimaryFrame { has_more, ..timed_frame(frame, &core.borrow()) });
+                    if sent_in_turn == FRAMES_PER_TURN {
+                        sent_in_turn = 0;
                         tokio::task::yield_now().await;
                     }
                 }
@@ -268,7 +293,9 @@ async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io:
                 Next::Over => return Ok(()),
             }
         }
-        has_sent &= !is_idle;
+        if is_idle {
+            sent_in_turn = 0;
+        }
         tokio::select! {
             biased;
             said = reader.next() => match said? {
@@ -298,7 +325,7 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
                 if said.memory_demand > 0 {
                     BUDGET.note_replica_demand(said.memory_demand, clock::since_epoch());
                 }
-                core.borrow_mut().note_ack(&ack, !said.has_no_readers);
+                core.borrow_mut().note_ack(&ack, !said.has_no_readers, said.received);
                 drive(core, |member, out| member.step_ack(now(), ack, lease_ms, out));
             }
             Some(Said::Slots(request)) => {
@@ -329,7 +356,9 @@ async fn copy(core: Shares, to: Grant, session: Session, mut copier: Box<Copier>
     if let Ok((Ok(batch), copier)) = read {
         conversation.stage = Stage::Copying(Some(copier));
         core.pace.copied(clock::monotonic(), batch.paced, core.shared.rules().copy_max_rate);
-        core.effects.feed.count_resent(conversation.take_batch(batch));
+        let copied = conversation.take_batch(batch);
+        conversation.flow.note_unused(BATCH_SHARE.saturating_sub(copied));
+        core.effects.feed.count_resent(copied);
     } else {
         tracing::warn!(replica = %to.node, "Replica fell behind repl-backlog-size during its resync");
         core.conversations.remove(&to);
@@ -351,6 +380,7 @@ impl Core {
             lacks: 0,
             cursor: ReplicationOffset(0),
             ready: Queue::default(),
+            flow: Flow::new(now()),
             acked: ReplicationOffset(0),
             synced: None,
             heard: clock::lease(),
@@ -397,7 +427,15 @@ impl Core {
         }
     }
 
-    fn note_ack(&mut self, ack: &Ack, has_readers: bool) {
+    fn note_sent(&mut self, to: Grant, frame: &Frame) {
+        if let Some(conversation) = self.conversations.get_mut(&to) {
+            conversation.flow.note_sent(now(), wire::payload_len(frame));
+        }
+    }
+
+    fn note_ack(&mut self, ack: &Ack, has_readers: bool, received: Option<u64>) {
+        self.start_copier(ack.member, ack.session);
+        let timings = self.timings();
         let conversation = self.conversations.get_mut(&ack.member);
         if let Some(conversation) = conversation.filter(|known| known.session == ack.session) {
             conversation.follow_up(ack.member, &self.effects);
@@ -405,6 +443,11 @@ impl Core {
             conversation.has_readers = has_readers;
             conversation.synced = ack.offset.and(ack.synced.offset());
             conversation.acked = conversation.acked.max(ack.offset.unwrap_or_default());
+            if let Some(received) = received {
+                let sent = conversation.ready.sent_to();
+                let unacked = ack.offset.map_or(0, |_| sent.0.saturating_sub(conversation.acked.0));
+                conversation.flow.note_received(now(), received, unacked, &timings);
+            }
             self.stirred.send_replace(());
         }
     }
@@ -415,18 +458,51 @@ impl Core {
         if let Some(conversation) = conversation.filter(|known| known.session == session)
             && matches!(conversation.stage, Stage::Asking)
         {
-            let is_legacy = self.shared.view().topology.version() < ClusterVersion::V3;
-            let mut copier = Copier::new(slots, conversation.cursor, is_legacy);
-            copier.must_reach = self.effects.log.repeat_checkpoints();
-            conversation.stage = Stage::Copying(Some(Box::new(copier)));
-            conversation.follow_up(member, &self.effects);
+            conversation.stage = Stage::Emptying(slots);
             // Before the first slot, however large that is: the replica takes it once more with each piece.
             self.ping(member, session);
-            self.stirred.send_replace(());
         }
     }
 
+    /// Begins to copy, if the replica was emptying its slots.
+    fn start_copier(&mut self, member: Grant, session: Session) {
+        let conversation = self.conversations.get_mut(&member);
+        if let Some(conversation) = conversation.filter(|known| known.session == session)
+            && let Stage::Emptying(slots) = &mut conversation.stage
+        {
+            let slots = std::mem::take(slots);
+            // An empty replica needs no earlier record, and the backlog may have dropped them meanwhile.
+            if conversation.kind == Some(SyncKind::Full) {
+                conversation.cursor = self.effects.log.end();
+                conversation.ready.begin_at(conversation.cursor);
+            }
+            let is_legacy = self.shared.view().topology.version() < ClusterVersion::V3;
+            let mut copier = Copier::new(slots, conversation.cursor, is_legacy, WORKERS.clone());
+            copier.must_reach = self.effects.log.repeat_checkpoints();
+            conversation.stage = Stage::Copying(Some(Box::new(copier)));
+        }
+    }
+
+    /// The replica may have to queue a whole window, so a small node gets a small one.
+    fn window_max(&self) -> u64 {
+        self.backlog_size().history as u64
+    }
+
+    /// Whether more records follow at once, and no client gains from an acknowledgement before them.
+    fn continues_batch(&self, to: Grant) -> bool {
+        let (Some((_, member)), Some(conversation)) = (&self.member, self.conversations.get(&to)) else {
+            return false;
+        };
+        let end = member.log().end();
+        conversation.cursor < end
+            && conversation.takes_large_batches()
+            && !conversation.waits(end, self.window_max())
+            && !self.shared.replication.reign.has_waiters()
+            && self.shared.view().topology.version() >= ClusterVersion::V7
+    }
+
     fn next(&mut self, to: Grant, session: Session) -> Next {
+        let window_max = self.window_max();
         let Some((_, member)) = &self.member else { return Next::Over };
         let Some(conversation) = self.conversations.get_mut(&to).filter(|known| known.session == session)
         else {
@@ -436,7 +512,7 @@ impl Core {
         let end = member.log().end();
         let has_records = matches!(conversation.stage, Stage::Streaming)
             && conversation.cursor < end
-            && !conversation.waits(end);
+            && !conversation.waits(end, window_max);
         // Records renew the lease too, so they replace a ping that is due.
         if !(has_records && conversation.ready.is_empty())
             && let Some(ready) = conversation.ready.pop()
@@ -444,7 +520,8 @@ impl Core {
             return self.frame_of(to, ready);
         }
         match conversation.stage {
-            Stage::Greeted | Stage::Asking => Next::Nothing,
+            Stage::Greeted | Stage::Asking | Stage::Emptying(_) => Next::Nothing,
+            Stage::Copying(_) if conversation.flow.is_full(0, window_max) => Next::Nothing,
             Stage::Copying(_) => self.copy_some(to),
             Stage::Streaming if !has_records => Next::Nothing,
             Stage::Streaming => match self.effects.log.read(conversation.cursor) {
@@ -491,7 +568,10 @@ impl Core {
             return Next::Frame(Frame::End(CopyEnd { end: conversation.cursor.0 }));
         }
         let budget = match (self.pace.pauses(clock::monotonic()), self.shared.rules().copy_max_rate) {
-            (true, _) if conversation.cursor >= self.effects.log.appended() => return Next::Soon,
+            (true, _) if conversation.cursor >= self.effects.log.appended() => {
+                conversation.flow.note_unused(BATCH_SHARE);
+                return Next::Soon;
+            }
             // The log goes on meanwhile, and must not leave the replica behind.
             (true, _) => 0,
             (false, rate) => rate.map_or(BATCH, |rate| rate.get().div_ceil(BATCHES_PER_SECOND).min(BATCH)),

@@ -23,9 +23,9 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 const GATHER: Duration = Duration::from_millis(8);
 
 /// While no replica has readers, changes gather until there are about [`BATCH_BYTES`], for at most this long. Each batch
-/// costs three wakeups, which is more than its records cost at a few thousand writes per second.
+/// costs three wakeups, which is as much as the primary needs to send about 300 kB.
 const GATHER_MAX: Duration = Duration::from_millis(24);
-const BATCH_BYTES: u64 = 128 * 1024;
+const BATCH_BYTES: u64 = 1024 * 1024;
 
 /// The tick at rest of a node that sends no pings.
 const SLOW_TICK: Duration = GRID.saturating_mul(4);
@@ -204,7 +204,7 @@ mod tests {
             }
             length.as_millis()
         };
-        assert_eq!([1, 4 << 10, 8 << 10, 16 << 10, 1 << 30].map(settled_ms), [24, 24, 16, 8, 8]);
+        assert_eq!([1, 32 << 10, 64 << 10, 128 << 10, 1 << 30].map(settled_ms), [24, 24, 16, 8, 8]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub(super) fn timed_frame(frame: Frame, core: &Core) -> PrimaryFrame {
         frame: Some(frame),
         time: is_timed.then(|| clock.now().0),
         wall_offset: clock.wall_offset().millis(),
+        has_more: false,
     }
 }
 
@@ -38,6 +39,11 @@ mod tests {
     use prost::Message;
 
     use super::*;
+
+    #[test]
+    fn the_encoding_of_version_7_stays_readable() {
+        assert!(PrimaryFrame::decode(&b"\x88\x01\x01"[..]).unwrap().has_more);
+    }
 
     #[test]
     fn the_encoding_of_version_5_stays_readable() {

@@ -17,6 +17,7 @@ use nuthatch_cluster::topology::wire::{abort_reason, abort_reason_number};
 use nuthatch_cluster::topology::{Grant, GroupId};
 use nuthatch_engine::{Excerpt, Sum};
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffset, ShardId, Timestamp};
+use nuthatch_proto::internal::rpc::primary_frame::Frame;
 use nuthatch_proto::internal::rpc::{self, ReplicationPledge, ReplicationSyncKind};
 use nuthatch_proto::slot::Slot;
 
@@ -24,6 +25,16 @@ use crate::transport::credentials::Presented;
 
 /// How many spans of slots one request may have: every other slot.
 const SPANS_MAX: usize = 8192;
+
+/// The bytes of a frame that flow control counts. Unlike its encoded length, they are the same for every release.
+pub(super) fn payload_len(frame: &Frame) -> u64 {
+    match frame {
+        Frame::Append(append) => append.records.len() as u64,
+        Frame::Part(bytes) | Frame::SlotRecords(bytes) => bytes.len() as u64,
+        Frame::Piece(piece) => piece.keys.len() as u64,
+        Frame::Sync(_) | Frame::Length(_) | Frame::Copied(_) | Frame::End(_) => 0,
+    }
+}
 
 /// A message that no member can have sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

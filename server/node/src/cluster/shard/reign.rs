@@ -56,6 +56,8 @@ pub(crate) struct Reign {
     takes_none: AtomicBool,
     /// Replicas in sync do not keep up.
     is_outrun: AtomicBool,
+    /// The replies to writes beyond this offset wait for a joining replica.
+    write_limit: AtomicU64,
     /// Its lease has been over for too long.
     is_cut_off: AtomicBool,
     confirmed: Confirmed,
@@ -80,18 +82,25 @@ struct Publisher {
     hope: Patience,
 }
 
+/// An offset of the log that replies wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Threshold {
+    Commit,
+    WriteLimit,
+}
+
 /// What wakes a thread that holds replies back.
 #[derive(Debug)]
 pub(crate) struct Bell {
-    /// The least offset that somebody there waits for.
-    wanted: AtomicU64,
+    /// The least offset that somebody there waits for, by [`Threshold`].
+    wanted: [AtomicU64; 2],
     rung: Notify,
 }
 
 impl Bell {
     /// Somebody waits for that offset. To be followed by another look.
-    pub(crate) fn want(&self, offset: ReplicationOffset) {
-        self.wanted.fetch_min(offset.0, Ordering::SeqCst);
+    pub(super) fn want(&self, threshold: Threshold, offset: ReplicationOffset) {
+        self.wanted[threshold as usize].fetch_min(offset.0, Ordering::SeqCst);
     }
 
     /// Waits until something that is wanted may be there. Then all must be looked at, and the rest be wanted again.
@@ -99,10 +108,10 @@ impl Bell {
         self.rung.notified().await;
     }
 
-    fn ring(&self, reached: u64) {
-        let wanted = self.wanted.load(Ordering::SeqCst);
+    fn ring(&self, threshold: Threshold, reached: u64) {
+        let wanted = self.wanted[threshold as usize].load(Ordering::SeqCst);
         if wanted != NOTHING && wanted <= reached {
-            self.wanted.store(NOTHING, Ordering::SeqCst);
+            self.wanted[threshold as usize].store(NOTHING, Ordering::SeqCst);
             self.rung.notify_one();
         }
     }
@@ -131,6 +140,7 @@ impl Default for Reign {
             is_short: AtomicBool::new(false),
             takes_none: AtomicBool::new(false),
             is_outrun: AtomicBool::new(false),
+            write_limit: never(),
             is_cut_off: AtomicBool::new(false),
             confirmed: Confirmed::default(),
             alarms: AtomicU64::new(0),
@@ -218,7 +228,35 @@ impl Reign {
         if seen.reign == stake.reign + 1 && self.was_handed_over(stake.reign) {
             return Verdict::Send;
         }
-        stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
+        match stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
+        {
+            Verdict::Send if self.is_throttled(stake, end) => Verdict::Wait,
+            verdict @ (Verdict::Send | Verdict::Wait | Verdict::Doubt) => verdict,
+        }
+    }
+
+    /// Whether those replies wait for a joining replica.
+    #[inline]
+    pub(super) fn is_throttled(&self, stake: &Stake, end: ReplicationOffset) -> bool {
+        stake.wrote && stake.offset.min(end) > self.write_limit()
+    }
+
+    /// How far the log may grow before its writers wait for a joining replica.
+    #[inline]
+    pub(crate) fn write_limit(&self) -> ReplicationOffset {
+        ReplicationOffset(self.write_limit.load(Ordering::SeqCst))
+    }
+
+    /// Sets that limit. The next [`Self::publish`] wakes the writers.
+    pub(in crate::cluster) fn limit_writes(&self, limit: Option<u64>) {
+        self.write_limit.store(limit.unwrap_or(u64::MAX), Ordering::SeqCst);
+    }
+
+    pub(super) fn offset_of(&self, threshold: Threshold) -> ReplicationOffset {
+        match threshold {
+            Threshold::Commit => self.confirmed(),
+            Threshold::WriteLimit => self.write_limit(),
+        }
     }
 
     pub(crate) fn was_handed_over(&self, number: u64) -> bool {
@@ -247,6 +285,12 @@ impl Reign {
         self.hurried.load(Ordering::Relaxed) && self.hurried.swap(false, Ordering::SeqCst)
     }
 
+    /// Whether any reply waits for a replica.
+    pub(in crate::cluster) fn has_waiters(&self) -> bool {
+        let bells = self.bells.lock();
+        bells.iter().flat_map(|bell| &bell.wanted).any(|wanted| wanted.load(Ordering::Relaxed) != NOTHING)
+    }
+
     /// How often all who wait had to look.
     pub(crate) fn alarms(&self) -> u64 {
         self.alarms.load(Ordering::SeqCst)
@@ -254,7 +298,7 @@ impl Reign {
 
     /// One more thread that holds replies back.
     pub(crate) fn bell(&self) -> Arc<Bell> {
-        let bell = Arc::new(Bell { wanted: AtomicU64::new(NOTHING), rung: Notify::new() });
+        let bell = Arc::new(Bell { wanted: [NOTHING; 2].map(AtomicU64::new), rung: Notify::new() });
         let mut bells = self.bells.lock();
         // One that nobody else has is of a thread that has ended.
         bells.retain(|bell| Arc::strong_count(bell) > 1);
@@ -309,7 +353,11 @@ impl Reign {
             self.alarms.fetch_add(1, Ordering::SeqCst);
         }
         let reached = if alarm { NOTHING } else { commit };
-        self.bells.lock().iter().for_each(|bell| bell.ring(reached));
+        let write_limit = if alarm { NOTHING } else { self.write_limit().0 };
+        for bell in self.bells.lock().iter() {
+            bell.ring(Threshold::Commit, reached);
+            bell.ring(Threshold::WriteLimit, write_limit);
+        }
     }
 }
 

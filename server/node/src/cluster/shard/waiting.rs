@@ -17,7 +17,7 @@ use nuthatch_proto::ids::ReplicationOffset;
 use tokio::sync::Notify;
 
 use super::Replication;
-use super::reign::{Bell, Reign};
+use super::reign::{Bell, Reign, Threshold};
 use crate::effects::Effects;
 
 /// See the module.
@@ -26,8 +26,8 @@ pub(crate) struct Waiting {
     /// None on a node that is in no cluster.
     bell: Option<Arc<Bell>>,
     effects: Arc<Effects>,
-    /// By the offset that is waited for, and the client.
-    connections: RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>,
+    /// For each [`Threshold`], by the offset that is waited for and the client.
+    connections: [RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>; 2],
     alarms: Cell<u64>,
     /// One of them has begun to wait.
     began: Notify,
@@ -49,9 +49,11 @@ impl Waiting {
         if let ready @ Poll::Ready(_) = decided() {
             return ready;
         }
-        self.connections.borrow_mut().insert((stake.offset, client), waker.clone());
+        let is_throttled = reign.is_throttled(stake, self.effects.log.tip());
+        let threshold = if is_throttled { Threshold::WriteLimit } else { Threshold::Commit };
+        self.connections[threshold as usize].borrow_mut().insert((stake.offset, client), waker.clone());
         if let Some(bell) = &self.bell {
-            bell.want(stake.offset);
+            bell.want(threshold, stake.offset);
             self.began.notify_one();
         }
         // It may have come true between the look and the wish.
@@ -62,16 +64,18 @@ impl Waiting {
     fn wake(&self, reign: &Reign, bell: &Bell) {
         let alarms = reign.alarms();
         let is_alarm = self.alarms.replace(alarms) != alarms;
-        let mut connections = self.connections.borrow_mut();
-        while let Some(first) = connections.first_entry() {
-            if !is_alarm && first.key().0 > reign.confirmed() {
-                bell.want(first.key().0);
-                // As above.
-                if first.key().0 > reign.confirmed() {
-                    break;
+        for threshold in [Threshold::Commit, Threshold::WriteLimit] {
+            let mut connections = self.connections[threshold as usize].borrow_mut();
+            while let Some(first) = connections.first_entry() {
+                if !is_alarm && first.key().0 > reign.offset_of(threshold) {
+                    bell.want(threshold, first.key().0);
+                    // As above.
+                    if first.key().0 > reign.offset_of(threshold) {
+                        break;
+                    }
                 }
+                first.remove().wake();
             }
-            first.remove().wake();
         }
     }
 

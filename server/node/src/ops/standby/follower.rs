@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::internal::standby::LimitedReceiver;
-use nuthatch_cluster::internal::{Property, Seeds};
+use nuthatch_cluster::internal::{Property, Seeds, Window};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::{Batch, Body, Map, Request, SEEDS_MAX};
 use nuthatch_cluster::standby::pair::Pair;
@@ -42,8 +42,8 @@ const IDLE_TICK: Duration = Duration::from_millis(250);
 const RECONNECT_MS: u64 = 250;
 /// After so long without a batch, other nodes are asked whether the source is still a primary.
 const SILENCE_MS: u64 = 1_000;
-/// How much of the log may be unconfirmed by this shard's replicas.
-const UNCONFIRMED_MAX: usize = 2 * 1024 * 1024;
+/// How much of the log may be unconfirmed by this shard's replicas, until their rate calls for more.
+const WINDOW_MIN: u64 = 2 * 1024 * 1024;
 const REQUESTS_MAX: usize = 32;
 const LOOKUPS_MAX: usize = 4;
 const FULL: &str = "paused: some slots do not fit in this node's memory-limit or maxmemory";
@@ -90,6 +90,9 @@ struct Follower {
     error: Option<String>,
     /// `maxmemory` at the last check, if the node was within it.
     within: Option<u64>,
+    /// The log that the replicas have yet to confirm, counted from `window_start`.
+    window: Window,
+    window_start: u64,
 }
 
 /// Follows in that role and epoch until it is cancelled.
@@ -98,6 +101,7 @@ pub(super) async fn run(node: &Arc<Node>, cluster: &MetadataHandle, pair: Pair, 
         let ((_running, cancelled), (events, queue)) = (oneshot::channel::<()>(), mpsc::channel(1));
         let (links, opened, lookups, looked, seen, storing_seeds, error) = Default::default();
         let (node, cluster, receiver) = (Arc::clone(node), cluster.clone(), Receiver::new(pair));
+        let window_start = node.effects.log.tip().0;
         let mut follower = Follower {
             node,
             cluster,
@@ -113,6 +117,8 @@ pub(super) async fn run(node: &Arc<Node>, cluster: &MetadataHandle, pair: Pair, 
             storing_seeds,
             error,
             within: None,
+            window: Window::new(Time(clock::lease()), WINDOW_MIN),
+            window_start,
         };
         let outcome = spawn_blocking(move || {
             let runtime =
@@ -174,11 +180,20 @@ impl Follower {
         MemoryLimit::new(maxmemory)
     }
 
-    fn has_capacity(&self, view: &View) -> bool {
+    fn has_capacity(&mut self, view: &View) -> bool {
         let log = &self.node.effects.log;
-        let window = UNCONFIRMED_MAX.min(log.capacity() / 4) as u64;
-        let commit = self.primary(&self.node, view).and_then(|primary| primary.commit());
-        commit.is_some_and(|commit| log.tip().0 <= commit + window) && !headroom::must_pause_applying()
+        let Some(commit) = self.primary(&self.node, view).and_then(|primary| primary.commit()) else {
+            return false;
+        };
+        let now = Time(clock::lease());
+        let end = log.tip();
+        self.window.note_sent(now, end.0.saturating_sub(self.window_start));
+        self.window.note_acked(now, commit.saturating_sub(self.window_start));
+        // A small backlog overrides the window's minimum too.
+        let max = log.capacity() as u64 / 4;
+        end.0 <= commit + self.window.size(max).min(max)
+            && end <= view.replication.reign.write_limit()
+            && !headroom::must_pause_applying()
     }
 
     async fn take(&mut self, (source, number, message): Event) {

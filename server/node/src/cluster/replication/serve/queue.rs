@@ -61,6 +61,11 @@ impl Queue {
         self.told = offset;
     }
 
+    /// Where the records end that have left the queue.
+    pub(super) fn sent_to(&self) -> ReplicationOffset {
+        self.told
+    }
+
     pub(super) fn push(&mut self, frame: Frame) {
         self.items.push_back(Item::Frame(frame));
     }
