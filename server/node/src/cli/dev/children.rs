@@ -6,12 +6,13 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getppid, kill_process};
-use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 use super::access::Access;
@@ -60,7 +61,13 @@ pub(super) enum ChildError {
 pub(super) struct Child {
     port: u16,
     log: PathBuf,
-    process: tokio::process::Child,
+    process: std::process::Child,
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+    }
 }
 
 impl Child {
@@ -90,14 +97,24 @@ impl Child {
             command.args(["--memory-limit", &container.share(all.len()).to_string()]);
         }
         // A group of its own: Ctrl-C is for the parent, which then ends its children in good order.
-        command.args(options).stdin(Stdio::null()).kill_on_drop(true).process_group(0);
+        command.args(options).stdin(Stdio::null()).process_group(0);
         command.stdout(output.try_clone().map_err(failed)?).stderr(output);
         Ok(Self { port, log, process: command.spawn().map_err(failed)? })
     }
 
+    async fn wait(&mut self) -> io::Result<ExitStatus> {
+        let mut exits = signal(SignalKind::child())?;
+        loop {
+            if let Some(status) = self.process.try_wait()? {
+                return Ok(status);
+            }
+            exits.recv().await;
+        }
+    }
+
     /// Waits until the process ends: that it does is an error.
     async fn death(&mut self) -> ChildError {
-        match self.process.wait().await {
+        match self.wait().await {
             Ok(status) => {
                 let text = fs::read_to_string(&self.log).unwrap_or_default();
                 let lines: Vec<_> = text.lines().collect();
@@ -109,9 +126,9 @@ impl Child {
         }
     }
 
-    fn terminate(&self) {
-        let pid = self.process.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        if let Some(pid) = pid {
+    fn terminate(&mut self) {
+        if let Ok(None) = self.process.try_wait() {
+            let pid = Pid::from_child(&self.process);
             // Told twice, it does not wait for others to take over from it: they end as well. One that has ended already needs
             // no telling.
             let _ = kill_process(pid, Signal::TERM);
@@ -120,9 +137,11 @@ impl Child {
     }
 
     async fn stopped(&mut self) -> Result<(), ChildError> {
-        let failed = |source| ChildError::Watch { port: self.port, source };
-        if timeout(STOP_WITHIN, self.process.wait()).await.is_err() {
-            self.process.kill().await.map_err(failed)?;
+        let port = self.port;
+        let failed = |source| ChildError::Watch { port, source };
+        if timeout(STOP_WITHIN, self.wait()).await.is_err() {
+            self.process.kill().map_err(failed)?;
+            self.wait().await.map_err(failed)?;
         }
         Ok(())
     }
@@ -159,7 +178,7 @@ impl Children {
 
     /// Ends all, in good order if they do so in time.
     pub(super) async fn stop(&mut self) -> Result<(), ChildError> {
-        self.0.iter().for_each(Child::terminate);
+        self.0.iter_mut().for_each(Child::terminate);
         for child in &mut self.0 {
             child.stopped().await?;
         }
