@@ -6,6 +6,7 @@ pub(crate) mod error;
 pub(crate) mod json_dialect;
 pub(crate) mod murmur;
 pub mod notice;
+pub(crate) mod padded;
 pub(crate) mod prefetch;
 pub(crate) mod rng;
 pub(crate) mod size_class;

@@ -12,15 +12,17 @@ use crate::store::slot::{Hashed, Place};
 
 pub use crate::base::charge::codec_bytes;
 pub use crate::base::json_dialect::JsonDialect;
+pub use crate::base::padded::Padded;
 pub use crate::command::keyspace::KeysProgress;
 pub use crate::engine::documents::Documents;
 pub use crate::engine::indexes::check_paths;
-pub use crate::engine::snapshot::{PartSink, SnapshotBacklog};
+pub use crate::engine::snapshot::{PartSink, SnapshotBacklog, Unsaved};
 pub use crate::execute::propagation::Unit;
 pub use crate::execute::reservation::reserve_for;
 pub use crate::execute::transaction::{add_places, execute_in};
 pub use crate::execute::waiting::execute_or_wait;
 pub use crate::execute::{execute, execute_keyspace, wants_moment};
+pub use crate::format::rdb::checksum::Crc64;
 pub use crate::format::rdb::file::INDEXES_FIELD;
 pub use crate::format::record;
 pub use crate::store::effect::{Effect, EffectSink, Running};

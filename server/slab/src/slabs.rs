@@ -23,8 +23,9 @@ const QUARTERS: usize = 4;
 /// The list of slabs that are being emptied, and give out no block.
 const DRAINING: usize = QUARTERS;
 
-/// A cache keeps about so many bytes of each class, in at most so many blocks, and no class of which that is less than two blocks.
+/// A new cache keeps about so many bytes of each class, and no class of which that is less than two blocks.
 const CACHED_BYTES: usize = 2048;
+/// The most blocks of one class in a cache.
 const CACHED_BLOCKS: usize = 32;
 
 /// What the slabs hold, in bytes.
@@ -255,8 +256,26 @@ impl Class {
 }
 
 /// A thread's free blocks. It serves one [`Slabs`], and must be [flushed](Slabs::flush) before it is dropped, or its blocks leak.
+///
+/// Until the next flush, it grows for the classes whose lock the thread takes most often.
 #[derive(Debug)]
-pub struct Cache([(FreeList, usize); CLASSES]);
+pub struct Cache {
+    bins: [Bin; CLASSES],
+    /// By how many bytes their capacities have grown.
+    grown: usize,
+}
+
+/// The cached blocks of one class. Half of its capacity moves to or from the slabs at once.
+#[derive(Debug, Clone, Copy)]
+struct Bin {
+    list: FreeList,
+    count: u32,
+    capacity: u32,
+}
+
+impl Bin {
+    const UNCACHED: Self = Self { list: FreeList(None), count: 0, capacity: 0 };
+}
 
 impl Default for Cache {
     fn default() -> Self {
@@ -267,13 +286,25 @@ impl Default for Cache {
 impl Cache {
     /// An empty one.
     pub const fn new() -> Self {
-        Self([(FreeList(None), 0); CLASSES])
+        let mut bins = [Bin::UNCACHED; CLASSES];
+        let mut class = 0;
+        while SIZES[class] <= CACHED_BYTES / 2 {
+            let blocks = CACHED_BYTES / SIZES[class];
+            bins[class].capacity = if blocks < CACHED_BLOCKS { blocks } else { CACHED_BLOCKS } as u32;
+            class += 1;
+        }
+        Self { bins, grown: 0 }
     }
-}
 
-/// How many blocks of a class move between a cache and the slabs at once: half of what the cache holds. 0 for a class that is not cached.
-fn batch(class: usize) -> usize {
-    (CACHED_BYTES / SIZES[class]).min(CACHED_BLOCKS) / 2
+    /// Makes a class's bin one block larger, unless the cache would have grown by more than `most` bytes.
+    fn grow(&mut self, class: usize, most: usize) -> &mut Bin {
+        let bin = &mut self.bins[class];
+        if (bin.capacity as usize) < CACHED_BLOCKS && self.grown + SIZES[class] <= most {
+            self.grown += SIZES[class];
+            bin.capacity += 1;
+        }
+        bin
+    }
 }
 
 fn pointer(address: usize) -> Option<NonNull<u8>> {
@@ -288,6 +319,7 @@ pub struct Slabs<S> {
     pool: Pages,
     large: Pages,
     idle_max: AtomicUsize,
+    cache_growth: AtomicUsize,
     source: S,
 }
 
@@ -308,26 +340,27 @@ impl<S: Source> Slabs<S> {
             pool: Pages::new(),
             large: Pages::new(),
             idle_max: AtomicUsize::new(64 << 20),
+            cache_growth: AtomicUsize::new(0),
             source,
         }
     }
 
     /// A block of `size` bytes, aligned to 8. `None` if the source has no memory. Panics above [`BLOCK_MAX`](crate::BLOCK_MAX).
     #[inline]
-    pub fn allocate(&self, size: usize, cache: Option<&mut Cache>) -> Option<NonNull<u8>> {
+    pub fn allocate(&self, size: usize, mut cache: Option<&mut Cache>) -> Option<NonNull<u8>> {
         let class = class_of(size);
-        let mut cached = cache.map(|cache| &mut cache.0[class]);
-        if let Some((list, count)) = &mut cached
-            && let Some(block) = list.pop()
+        if let Some(cache) = &mut cache
+            && let Some(block) = cache.bins[class].list.pop()
         {
-            *count -= 1;
+            cache.bins[class].count -= 1;
             return Some(block);
         }
-        self.refill(class, cached)
+        self.refill(class, cache)
     }
 
     #[inline(never)]
-    fn refill(&self, class: usize, cached: Option<&mut (FreeList, usize)>) -> Option<NonNull<u8>> {
+    fn refill(&self, class: usize, cache: Option<&mut Cache>) -> Option<NonNull<u8>> {
+        let bin = cache.map(|cache| cache.grow(class, self.cache_growth.load(Relaxed)));
         let mut locked = lock(&self.classes[class].0);
         if locked.free == 0 {
             let (start, content) = self.pool.take(SLAB, &self.source)?;
@@ -335,8 +368,8 @@ impl<S: Source> Slabs<S> {
             locked.add(Slab(pointer(start)?), class);
         }
         let block = locked.take(SIZES[class]);
-        if let Some((list, count)) = cached {
-            while *count + 1 < batch(class)
+        if let Some(Bin { list, count, capacity }) = bin {
+            while *count + 1 < *capacity / 2
                 && let Some(more) = locked.take(SIZES[class])
             {
                 // SAFETY: the block was just taken, and goes to nobody else.
@@ -356,16 +389,14 @@ impl<S: Source> Slabs<S> {
     #[inline]
     pub unsafe fn free(&self, block: NonNull<u8>, size: usize, cache: Option<&mut Cache>) {
         let class = class_of(size);
-        let mut uncached = (FreeList(None), 0);
-        let is_cached = cache.is_some();
-        let cached = cache.map_or(&mut uncached, |cache| &mut cache.0[class]);
+        let mut uncached = Bin::UNCACHED;
+        let bin = cache.map_or(&mut uncached, |cache| &mut cache.bins[class]);
         // SAFETY: the caller gives the block up, and the list has only blocks of this class.
         unsafe {
-            cached.0.push(block);
-            cached.1 += 1;
-            let is_full = cached.1 > CACHED_BLOCKS || cached.1 * SIZES[class] > CACHED_BYTES;
-            if !is_cached || is_full || SIZES[class] > CACHED_BYTES / 2 {
-                self.shrink(class, cached, if is_cached { batch(class) } else { 0 });
+            bin.list.push(block);
+            bin.count += 1;
+            if bin.count > bin.capacity {
+                self.shrink(class, bin, bin.capacity / 2);
             }
         }
     }
@@ -376,7 +407,7 @@ impl<S: Source> Slabs<S> {
     ///
     /// The list has only blocks of this allocator and that class.
     #[inline(never)]
-    unsafe fn shrink(&self, class: usize, (list, count): &mut (FreeList, usize), keep: usize) {
+    unsafe fn shrink(&self, class: usize, Bin { list, count, .. }: &mut Bin, keep: u32) {
         let mut locked = lock(&self.classes[class].0);
         while *count > keep
             && let Some(block) = list.pop()
@@ -396,12 +427,18 @@ impl<S: Source> Slabs<S> {
     ///
     /// The cache serves only this allocator.
     pub unsafe fn flush(&self, cache: &mut Cache) {
-        for (class, cached) in cache.0.iter_mut().enumerate() {
-            if cached.1 > 0 {
+        for (class, bin) in cache.bins.iter_mut().enumerate() {
+            if bin.count > 0 {
                 // SAFETY: a cache lists its blocks by class.
-                unsafe { self.shrink(class, cached, 0) };
+                unsafe { self.shrink(class, bin, 0) };
             }
         }
+        *cache = const { Cache::new() };
+    }
+
+    /// Sets by how many bytes each cache may grow.
+    pub fn set_cache_growth(&self, bytes: usize) {
+        self.cache_growth.store(bytes, Relaxed);
     }
 
     /// A block of whole pages. `None` if the source has no memory.

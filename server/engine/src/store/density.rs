@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+use crate::base::padded::Padded;
 use crate::base::rng::Rng;
 
 pub(super) const FREQUENCY_MAX: u32 = 7;
@@ -59,14 +60,14 @@ type ByClass = [[Float; AGES]; FREQUENCY_MAX as usize + 1];
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     /// One event in this many, plus one, is recorded.
-    skipped: AtomicU32,
+    skipped: Padded<AtomicU32>,
     density: ByClass,
     hits: ByClass,
     sampled: ByClass,
     evictions: Float,
     recorded: AtomicU32,
     /// Evicted keys, a byte each.
-    ghosts: [Mutex<Box<[u8]>>; GHOST_SHARDS],
+    ghosts: [Padded<Mutex<Box<[u8]>>>; GHOST_SHARDS],
 }
 
 fn age_class(age: u32) -> usize {
@@ -92,7 +93,7 @@ impl Model {
     pub(crate) fn resize(&self, keys: u64) {
         self.skipped.store((keys / RECORDED_KEYS).saturating_sub(1) as u32, Relaxed);
         let len = |tenths| keys as usize * tenths / 10 / GHOST_SHARDS;
-        for mut shard in self.ghosts.iter().map(Mutex::lock) {
+        for mut shard in self.ghosts.iter().map(|shard| shard.lock()) {
             if !(len(14)..=len(20)).contains(&shard.len()) {
                 *shard = vec![0; len(18)].into();
             }

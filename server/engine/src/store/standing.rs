@@ -155,14 +155,13 @@ impl Queues {
         Standing::with_frequency(standing.frequency() + 1, self.now()).stamp()
     }
 
-    /// Moves the clock on for the eviction of one of so many keys.
-    pub(crate) fn advance(&self, keys: u64) {
-        self.time.fetch_add((TICKS << FRACTION_BITS) / keys.max(TICKS), Relaxed);
+    /// Moves the clock on for the eviction of some of so many keys.
+    pub(crate) fn advance(&self, evicted: u64, keys: u64) {
+        self.time.fetch_add(evicted * (TICKS << FRACTION_BITS) / keys.max(TICKS), Relaxed);
     }
 
-    /// One of so many keys is evicted.
-    pub(crate) fn leave(&self, standing: Standing, hash: u64, keys: u64) {
-        self.advance(keys);
+    /// Remembers an evicted key.
+    pub(crate) fn leave(&self, standing: Standing, hash: u64) {
         if standing.is_newcomer
             && let Some((place, mark)) = self.place(hash)
         {
@@ -215,8 +214,10 @@ mod tests {
     fn time_ticks_as_often_for_few_keys_as_for_many_and_comes_round() {
         for keys in [1_000, 100_000] {
             let queues = Queues::default();
-            let (first, other) = (Standing::of(queues.join(1)), Standing::of(Stamp(0)));
-            (0..keys).for_each(|hash| queues.leave(other, hash, keys));
+            let first = Standing::of(queues.join(1));
+            for _ in 0..keys / 4 {
+                queues.advance(4, keys);
+            }
             assert!((63..=64).contains(&queues.age(first)), "{}", queues.age(first));
             queues.time.store(u64::from(SINCE) << FRACTION_BITS, Relaxed);
             let last = Standing::of(queues.join(1));
@@ -233,13 +234,13 @@ mod tests {
         let is_newcomer = |hash: &&u64| Standing::of(queues.join(**hash)).is_newcomer;
         assert_eq!(hashes.iter().filter(is_newcomer).count(), 1_000);
         for &hash in &hashes[..500] {
-            queues.leave(Standing::of(queues.join(hash)), hash, 5_000);
+            queues.leave(Standing::of(queues.join(hash)), hash);
         }
         let back = 500 - hashes[..500].iter().filter(is_newcomer).count();
         assert!(back > 450, "{back} of 500 are remembered");
         assert_eq!(hashes[500..].iter().filter(is_newcomer).count(), 500);
         // What is said of other keys has no effect.
-        queues.leave(queues_main(), hashes[700], 5_000);
+        queues.leave(queues_main(), hashes[700]);
         assert!(is_newcomer(&&hashes[700]));
     }
 

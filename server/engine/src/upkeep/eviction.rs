@@ -90,7 +90,6 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
     if engine.hash().is_passive() {
         return Evicted::Nothing;
     }
-    let _no_swap = engine.swapping.read();
     let mut chances = CHANCES_MAX;
     loop {
         let Some((candidate, key)) = engine.stalest(cx, eviction, chart) else {

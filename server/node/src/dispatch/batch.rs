@@ -46,7 +46,7 @@ impl<'a> Batch<'a> {
         let may_be_busy = node.engine.has_suspended_scripts() || running.was_busy();
         batch.env.busy = batch.env.guard.is_none()
             || (may_be_busy && running.is_busy(batch.env.now, settings.busy_reply_threshold));
-        batch.env.view = node.cluster.as_ref().map(MetadataHandle::view);
+        batch.env.view = node.cluster.as_ref().map(MetadataHandle::borrow_view);
         if let Some(view) = &batch.env.view
             && view.topology.changed() != batch.engine.topology_change
         {
@@ -140,7 +140,7 @@ impl<'a> Batch<'a> {
     #[inline]
     pub(super) fn log_writes(&mut self) {
         self.env.thread.tap.bring_in();
-        self.engine.ledger.settle(|| self.env.thread.node.effects.log.appended());
+        self.engine.ledger.settle(|| self.env.thread.node.effects.log.tip());
         self.session.last_write.note(&self.env.thread.node, self.engine.ledger.basis());
     }
 

@@ -1,20 +1,18 @@
 //! What all phases read: the time, the topology and the node's state, as a batch found them.
 
-use std::sync::Arc;
-
 use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::ids::Timestamp;
 
 use super::status::Status;
 use super::thread::{EngineSide, Thread};
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::shared::ViewGuard;
 use crate::state::session::Session;
 
 pub(super) struct Env<'a> {
     pub(super) thread: &'a Thread,
     pub(super) now: Timestamp,
     /// Read under the execution guard, so that no command that was routed to a primary runs on a replica.
-    pub(super) view: Option<Arc<View>>,
+    pub(super) view: Option<ViewGuard>,
     /// Whether the engine was a replica's then.
     pub(super) is_replica: bool,
     /// The thread's execution guard. None while a busy script holds the global lock.

@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
@@ -17,7 +16,7 @@ use super::ledger::{Deed, Held};
 use super::runner::Runner;
 use super::status::Status;
 use crate::admin::Flow;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::shared::ViewGuard;
 use crate::effects::tap::Gathered;
 use crate::state::queue::Queued;
 use crate::state::session::Session;
@@ -53,7 +52,7 @@ pub(super) struct Work {
 pub(super) struct Conditions {
     pub(super) now: Timestamp,
     pub(super) frozen_time: Duration,
-    pub(super) view: Option<Arc<View>>,
+    pub(super) view: Option<ViewGuard>,
     pub(super) status: Status,
     pub(super) in_handover: bool,
     pub(super) stake: Option<Stake>,

@@ -132,7 +132,7 @@ pub(super) fn reroute(
         Unserved::Conflict(conflict) => return Some(Flow::Defer(Deferral::Conflict(conflict))),
         Unserved::Shut(slot) if is_leaving(env, slot) => return Some(Flow::Defer(Deferral::Paused)),
         Unserved::Shut(slot) => {
-            env.view = env.thread.node.cluster.as_ref().map(MetadataHandle::view);
+            env.view = env.thread.node.cluster.as_ref().map(MetadataHandle::borrow_view);
             if attempts < REROUTES_MAX {
                 return None;
             }

@@ -176,6 +176,7 @@ impl Reading<'_, '_, '_> {
             if self.session.client.is_killed() {
                 return Err(Broken::Killed.into());
             }
+            crate::sys::allocator::collect();
             headroom::pause_applying();
             self.apply(&mut pulse)?;
             let patience = self.patience();

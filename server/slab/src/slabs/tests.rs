@@ -238,6 +238,24 @@ fn many_threads_need_no_more_slabs_than_one() {
 }
 
 #[test]
+fn a_cache_grows_for_the_class_in_use_as_far_as_it_may() {
+    let slabs = slabs(usize::MAX);
+    let mut cache = Cache::new();
+    for (size, allowed) in [(2000, 8), (5000, 3), (2000, 0)] {
+        slabs.set_cache_growth(allowed * crate::usable_size(size));
+        let blocks = Vec::from_iter((0..40).filter_map(|_| Block::new(&slabs, size, 1, Some(&mut cache))));
+        let mut most = 0;
+        for block in blocks {
+            block.free(&slabs, Some(&mut cache));
+            most = most.max(cache.bins[class_of(size)].count as usize);
+        }
+        assert_eq!(most, allowed);
+        flush(&slabs, &mut cache);
+        assert_eq!(slabs.stats().in_use, 0);
+    }
+}
+
+#[test]
 fn large_blocks_keep_their_bytes_and_leave_no_holes() {
     let slabs = slabs(usize::MAX);
     slabs.set_idle_max(2 * SLAB);

@@ -16,6 +16,7 @@ use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::slot::{Gate, Place};
+use crate::store::standing::Queues;
 use crate::store::tuning::Uses;
 use crate::store::weights::Counts;
 
@@ -23,6 +24,10 @@ use crate::store::weights::Counts;
 const SERVES: u64 = 8;
 /// And for so many at least.
 const SERVES_MIN: u64 = 16;
+
+/// A thread advances the clock once it has evicted this part of the keys, a sixteenth of a tick.
+const CLOCKED_PART: u64 = 1024;
+const UNCLOCKED_MAX: u64 = 256;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -39,6 +44,8 @@ pub struct Chart {
     pub(super) candidates: Vec<Candidate>,
     pub(super) sampled_for: Option<Eviction>,
     pub(super) policy: policy::State,
+    /// The evictions for which this thread has yet to advance the clock.
+    unclocked: u64,
     pub(super) in_use: Option<Arc<KeysInUse>>,
 }
 
@@ -79,6 +86,14 @@ impl Chart {
     /// How many keys there were that may go.
     pub(super) fn keys(&self) -> u64 {
         self.counts.as_ref().map_or(0, |counts| counts.slots.keys())
+    }
+
+    /// Counts an eviction for the clock of those queues. Every hit reads that clock, so it is rarely written.
+    pub(super) fn advance_clock(&mut self, queues: &Queues) {
+        self.unclocked += 1;
+        if self.unclocked >= (self.keys() / CLOCKED_PART).min(UNCLOCKED_MAX) {
+            queues.advance(std::mem::take(&mut self.unclocked), self.keys());
+        }
     }
 
     /// The slot of some key that may go; none if there is no key.
@@ -123,6 +138,8 @@ impl Chart {
     }
 
     fn count(&mut self, engine: &Engine, among: Among) {
+        // A swap could hide all keys from the count. It may be waiting for the slots of a running request.
+        let _no_swap = self.in_use.is_none().then(|| engine.swapping.read());
         let mut counts = self.counts.take().and_then(Arc::into_inner).unwrap_or_default();
         counts.slots.clear();
         counts.shut = false;

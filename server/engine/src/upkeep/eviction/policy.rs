@@ -47,7 +47,7 @@ impl First {
     pub(super) fn confirm(
         self,
         engine: &Engine,
-        chart: &Chart,
+        chart: &mut Chart,
         (candidate, key): (&Candidate, &[u8]),
         may_stay: bool,
         rng: &mut Rng,

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use nuthatch_cluster::internal::Proposal;
 use nuthatch_cluster::metadata::pacing::{self, Backoff};
 use nuthatch_cluster::metadata::{Halt, Trail};
@@ -73,6 +73,25 @@ const PRESUMED_PROXY_NODES: usize = 128;
 
 /// How many addresses are remembered that the topology does not have (yet).
 const HINTS_MAX: usize = 2 * MAX_NODES;
+
+/// A view that is held without changing its reference count, which all threads share. A thread should hold only a few, and briefly.
+pub(crate) struct ViewGuard(Guard<Arc<View>>);
+
+impl std::ops::Deref for ViewGuard {
+    type Target = View;
+
+    #[inline]
+    fn deref(&self) -> &View {
+        &self.0
+    }
+}
+
+/// A clone is counted, so it may be kept.
+impl Clone for ViewGuard {
+    fn clone(&self) -> Self {
+        Self(Guard::from_inner(Arc::clone(&self.0)))
+    }
+}
 
 /// This node and the cluster around it, at one moment.
 #[derive(Debug, Clone)]
@@ -456,6 +475,11 @@ impl Shared {
     /// The newest view.
     pub(crate) fn view(&self) -> Arc<View> {
         self.current.load_full()
+    }
+
+    #[inline]
+    pub(crate) fn borrow_view(&self) -> ViewGuard {
+        ViewGuard(self.current.load())
     }
 
     /// The views from now on.

@@ -157,13 +157,20 @@ impl Links {
 
     /// `proxy-timeout`, plus the time by which the cluster has lengthened its failovers.
     pub(super) fn timeout(&self) -> Duration {
-        let longer = self.cluster.topology().timings().lease_ms.saturating_sub(Timings::default().lease_ms);
+        let longer = self
+            .cluster
+            .borrow_view()
+            .topology
+            .timings()
+            .lease_ms
+            .saturating_sub(Timings::default().lease_ms);
         self.thread.node.config.settings().service.proxy.timeout + Duration::from_millis(longer)
     }
 
     /// Whether this node has no cluster and is not about to get one, as after its removal.
     pub(super) fn is_stranded(&self) -> bool {
-        let (view, uptime) = (self.cluster.view(), clock::now().0.saturating_sub(self.thread.node.started.0));
+        let view = self.cluster.borrow_view();
+        let uptime = clock::now().0.saturating_sub(self.thread.node.started.0);
         view.is_alone()
             && view.topology.assigned() == 0
             && !self.cluster.will_join()

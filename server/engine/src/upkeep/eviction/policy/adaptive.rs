@@ -77,8 +77,8 @@ impl<'a> Ranker<'a> {
     }
 }
 
-pub(super) fn confirm(engine: &Engine, chart: &Chart, candidate: &Candidate, rng: &mut Rng) {
+pub(super) fn confirm(engine: &Engine, chart: &mut Chart, candidate: &Candidate, rng: &mut Rng) {
     let queues = engine.hash().queues(chart.db.unwrap_or(0));
-    queues.advance(chart.keys());
+    chart.advance_clock(queues);
     queues.model().remember(candidate.hash, Standing::of(candidate.usage).frequency(), rng);
 }

@@ -48,7 +48,7 @@ pub(super) fn confirm(
     engine: &Engine,
     candidate: &Candidate,
     key: &[u8],
-    chart: &Chart,
+    chart: &mut Chart,
     may_stay: bool,
 ) -> bool {
     if candidate.staleness == EXPIRED {
@@ -62,6 +62,7 @@ pub(super) fn confirm(
         }
         return false;
     }
-    queues.leave(position, candidate.hash, chart.keys());
+    chart.advance_clock(queues);
+    queues.leave(position, candidate.hash);
     true
 }
