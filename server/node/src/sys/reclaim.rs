@@ -34,6 +34,9 @@ const BUSY_POLL: Duration = Duration::from_millis(100);
 /// How often the progress of eviction is checked.
 const EVICTION_POLL: Duration = Duration::from_millis(2);
 
+/// How often the process is measured during a routine compaction.
+const ROUTINE_POLL: Duration = Duration::from_millis(1);
+
 /// The most free memory that is kept resident beside fresh pages.
 const IDLE_MAX: u64 = 256 << 20;
 
@@ -70,6 +73,7 @@ impl Options {
         BUDGET.configure(limits);
         BUDGET.process.system.follow(self.system);
         SLABS.set_idle_max(limits.allowed_holes().min(IDLE_MAX) as usize);
+        SLABS.set_cache_growth(limits.cache_growth() as usize);
     }
 }
 
@@ -131,6 +135,8 @@ pub(super) struct Reclaimer {
     /// The directory of the container's cgroup, and when its usage was last read.
     cgroup: Option<PathBuf>,
     cgroup_read: Instant,
+    /// When the controller last took a step.
+    measured: Instant,
     /// The allocated bytes at the last step.
     allocated: u64,
     /// For how many periods the node has been idle, with the same allocated bytes.
@@ -153,6 +159,7 @@ impl Reclaimer {
             compressed: compression::Outcome::default(),
             cgroup: CgroupUsage::directory(),
             cgroup_read: clock::monotonic(),
+            measured: clock::monotonic(),
             allocated: 0,
             idle_periods: 0,
             sparse: 0,
@@ -209,6 +216,13 @@ impl Reclaimer {
             defrag::Step::Paused(pause) => (Event::Progress, pause),
             defrag::Step::Finished { stuck } => (Event::Compacted { stuck }, Duration::ZERO),
         };
+        // A measurement locks every size class and asks the kernel twice, which is much beside a routine slice.
+        let is_routine = pace == Pace::Routine && matches!(step, defrag::Step::Paused(_));
+        let is_needed = is_due || engine.compresses() || BUDGET.has_unmet_demand();
+        if is_routine && !is_needed && began < self.measured + ROUTINE_POLL {
+            return work_pause;
+        }
+        self.measured = began;
         if pace == Pace::Urgent {
             SLABS.release_some(excess_idle(limits));
         }
