@@ -253,6 +253,11 @@ impl Entries {
             draw => (0..=draw % 5).map(|_| [Kind::Read, Kind::Write][self.random.below(2)]).collect(),
         };
         let first = self.requests.len();
+        // The client moves to another thread.
+        if first.is_multiple_of(16) && client.channels.are_replaceable() {
+            let history = client.channels.take_history();
+            client.channels.restore(history);
+        }
         let mut parts = Parts::<Buffer>::default();
         for &kind in &kinds {
             let start = parts.bytes.len();

@@ -23,7 +23,7 @@ const RELEASED_FIELDS: [&[&str]; 2] = [&["store", "context"], &["store", "tuning
 /// In the groups of `dispatch.rs`.
 #[rustfmt::skip]
 const DISPATCH_LAYERS: &[&str] = &[
-    "asked", "window", "gather", "intake", "scheduler", "ledger", "refusal", "status", "runner", "job", "thread",
+    "asked", "window", "gather", "intake", "scheduler", "shedding", "ledger", "refusal", "status", "runner", "job", "thread",
     "command", "env", "wait", "eviction", "receipt", "reply", "track",
     "account", "reject", "resolve", "authorize", "forward", "route", "admit",
     "expiry", "memory", "migrate", "deferred",

@@ -22,7 +22,7 @@ const CLUSTER: &str = "--tls-cluster yes";
 /// An HTTP/2 preface with empty settings, which the cluster port answers.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-fn certificates() -> Issued {
+pub(crate) fn certificates() -> Issued {
     Authority::generate().expect("the TLS setup works").issue("node").expect("the TLS setup works")
 }
 
@@ -33,7 +33,7 @@ fn expired(authority: &Authority) -> Issued {
 }
 
 /// Gives the server a TLS port beside its plaintext one, and returns that port.
-fn configure(server: &mut Server, issued: &Issued, options: &str) -> u16 {
+pub(crate) fn configure(server: &mut Server, issued: &Issued, options: &str) -> u16 {
     issued.write(server.dir()).expect("the TLS setup works");
     let (port, files) = (free_port(), server_options(server.dir()));
     let line = format!("--tls-port {port} --cluster-port {} {options}", server.port + 10_000);
@@ -69,7 +69,7 @@ fn socket(port: u16) -> TcpStream {
     socket
 }
 
-fn connect(port: u16, issued: &Issued) -> Connection<impl Read + Write + use<>> {
+pub(crate) fn connect(port: u16, issued: &Issued) -> Connection<impl Read + Write + use<>> {
     Connection::new(
         connector(issued, Some(issued)).wrap("localhost", socket(port)).expect("the TLS setup works"),
     )

@@ -26,6 +26,12 @@ impl Encrypted {
         self.0.get_ref().0
     }
 
+    /// The socket, for registering it with another runtime.
+    #[doc(hidden)]
+    pub fn socket_mut(&mut self) -> &mut TcpStream {
+        self.0.get_mut().0
+    }
+
     /// The verified certificate of the other side.
     pub fn peer_certificate(&self) -> Option<Certificate> {
         Certificate::parse(self.0.get_ref().1.peer_certificates()?.first()?)

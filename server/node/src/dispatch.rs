@@ -14,6 +14,7 @@ pub(crate) mod ledger;
 mod refusal;
 mod runner;
 mod scheduler;
+pub(crate) mod shedding;
 mod status;
 pub(crate) mod thread;
 mod window;

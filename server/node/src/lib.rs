@@ -57,7 +57,7 @@ pub mod driver {
 
 /// Places at which a test can stop or kill the process.
 pub mod failpoints {
-    pub use crate::sys::failpoints::{ALWAYS_PARALLEL, CLOCK_RATE, LATE_TURNS, Place, VARIABLE};
+    pub use crate::sys::failpoints::{ALWAYS_MOVE, ALWAYS_PARALLEL, CLOCK_RATE, LATE_TURNS, Place, VARIABLE};
 }
 
 /// Slot migrations.

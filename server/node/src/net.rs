@@ -1,8 +1,9 @@
 //! Bytes in and bytes out: the listener, the IO threads, the connections and who they are.
 //!
 //! What the bytes mean is not known here: connections hand batches to `dispatch` and write what it answers. Each connection
-//! lives on one IO thread from its first byte to its last.
+//! belongs to one IO thread at a time.
 
+pub(crate) mod balancer;
 pub(crate) mod connection;
 mod input;
 pub(crate) mod io_thread;

@@ -363,7 +363,8 @@ async fn serve(
     let mut accepting = accept(node, listeners, unix, threads)?;
     let mut tasks = JoinSet::new();
     let watched = Arc::clone(node);
-    tasks.spawn(async move { upkeep::watch(&watched).await }.boxed());
+    let balanced = Arc::clone(threads);
+    tasks.spawn(async move { upkeep::watch(&watched, &balanced).await }.boxed());
     tasks.spawn(append_log::run(Arc::clone(node)).boxed());
     tasks.spawn(Arc::clone(&node.tls).watch().boxed());
     tasks.spawn(crate::ops::maintenance::run(Arc::clone(node)).boxed());

@@ -179,6 +179,7 @@ impl Deployment {
         let mut server =
             machine.stopped(if self.is_cluster() { Kind::Node } else { Kind::Standalone }, "", &[]);
         server.set_variable(nuthatch_node::failpoints::ALWAYS_PARALLEL, "1");
+        server.set_variable(nuthatch_node::failpoints::ALWAYS_MOVE, "1");
         let endpoint = Endpoint::of(&server, self.is_cluster(), self.has(Tls).then(|| free_ports(3)));
         Node { server, machine, endpoint, is_old, saved: 0 }
     }

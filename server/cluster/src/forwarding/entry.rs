@@ -34,7 +34,7 @@ use nuthatch_proto::ids::{Epoch, NodeId};
 
 pub use self::blocking::{Caller, Drain, Input, Waits};
 pub use self::channel::{Channel, Outcome};
-pub use self::channels::{Channels, Profile};
+pub use self::channels::{Channels, History, Profile};
 pub use self::exchange::{Barrier, Exchange, Halt, Job, Step};
 pub use self::fan_out::{FanOut, Gathered, Scope};
 pub use self::keyed::{Keyed, KeyedKind, Part, Parts, Repeat};

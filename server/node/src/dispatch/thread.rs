@@ -21,6 +21,7 @@ use super::job::Suspended;
 use super::ledger::Ledger;
 use super::runner::Runners;
 use super::scheduler::Scheduler;
+use super::shedding::Shedding;
 use super::window::Window;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::tap::Tap;
@@ -49,6 +50,7 @@ pub(crate) struct Thread {
     pub(crate) runners: Runners,
     pub(crate) suspended: Suspended,
     pub(crate) scheduler: Scheduler,
+    pub(crate) shedding: Shedding,
     pub(crate) routes: RefCell<Option<Rc<Routes>>>,
     /// Of the running script or transaction.
     pub(crate) in_use: RefCell<KeysInUse>,
@@ -75,6 +77,7 @@ impl Thread {
             runners: Runners::default(),
             suspended: Suspended::default(),
             scheduler: Scheduler::default(),
+            shedding: Shedding::default(),
             routes: RefCell::default(),
             in_use: RefCell::default(),
             expiry_skipped: Cell::default(),
@@ -93,7 +96,7 @@ impl Thread {
 
     /// The routes by the newest topology.
     pub(crate) fn routes(&self) -> Rc<Routes> {
-        let view = self.node.cluster.as_ref().expect("only a cluster forwards").view();
+        let view = self.node.cluster.as_ref().expect("only a cluster forwards").borrow_view();
         let mut routes = self.routes.borrow_mut();
         routes.take_if(|routes| !Arc::ptr_eq(&routes.topology, &view.topology));
         Rc::clone(

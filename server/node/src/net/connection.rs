@@ -14,6 +14,7 @@
 mod blocked;
 mod follow;
 mod hold;
+mod moving;
 mod proxy;
 mod standby;
 mod unjoined;
@@ -31,7 +32,8 @@ use nuthatch_proto::resp::Decoder;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::task::{spawn_local, yield_now};
 
-use super::proxy::Links;
+pub(super) use self::moving::Moving;
+use super::proxy::{DetachedForwarder, Links};
 use super::socket::{Closed, OnEof, Socket};
 use crate::admin::{Deferral, Flow};
 use crate::clients::users::Credential;
@@ -41,6 +43,7 @@ use crate::dispatch::deferred::{self, Deferred};
 use crate::dispatch::gather::LastRound;
 use crate::dispatch::intake::let_others_read;
 use crate::dispatch::ledger::{Deed, Held};
+use crate::dispatch::shedding::Load;
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
 use crate::dispatch::{Batch, Turn};
 use crate::ops::proxy_only;
@@ -61,17 +64,25 @@ struct Connection<'a> {
     session: Session,
     decoder: Decoder,
     last_round: LastRound,
+    load: Load,
 }
 
-/// Serves the connection until either side closes it.
-pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Links>>) {
-    let Ok(stream) = Stream::open(stream, &thread.node.tls).await else { return };
+/// Why this thread stops serving a connection that is still open.
+enum Exit {
+    Close,
+    Move(Option<Box<DetachedForwarder>>),
+}
+
+/// Serves the connection until either side closes it, or it moves to another thread.
+pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Links>>) -> Option<Box<Moving>> {
+    let stream = Stream::open(stream, &thread.node.tls).await.ok()?;
     let names = stream.certificate_users(thread.node.config.settings().tls.user_field);
     let mut has_joined = proxy_only::await_first_join(&thread.node, &stream).await;
-    let Ok(mut connection) = Connection::new(stream, thread, links) else { return };
+    let mut connection = Connection::new(stream, thread, links).ok()?;
     if !has_joined && connection.session.client.listener.is_memcached() {
         if Box::pin(connection.serve_misses()).await.is_err() {
-            return end(&mut connection).await;
+            end(&mut connection).await;
+            return None;
         }
         has_joined = true;
     }
@@ -81,10 +92,14 @@ pub(super) async fn run(stream: Accepted, thread: &Thread, links: Option<&Rc<Lin
             Box::pin(connection.socket.linger()).await;
             sent
         }
-        Ok(()) => connection.serve().await,
+        Ok(()) => match connection.serve(None).await {
+            Ok(Exit::Move(forwarder)) => return Some(connection.detach(forwarder)),
+            Ok(Exit::Close) | Err(Closed) => Ok(()),
+        },
         Err(error) => connection.socket.send(&mut format!("-{error}\r\n").into_bytes()),
     };
     end(&mut connection).await;
+    None
 }
 
 /// Serves the channel of a proxy port's client.
@@ -94,7 +109,7 @@ pub(super) fn spawn_forwarded(thread: Rc<Thread>, client: Arc<Client>, pipe: Pip
         // It runs nothing until the entry node has named its user.
         session.is_fenced = true;
         let mut connection = Connection::with_session(Stream::Forwarded(pipe), &thread, session);
-        let _ = connection.serve().await;
+        let _ = connection.serve(None).await;
         end(&mut connection).await;
     });
 }
@@ -121,7 +136,10 @@ impl<'a> Connection<'a> {
     }
 
     fn with_session(stream: Stream, thread: &'a Thread, session: Session) -> Self {
-        let socket = Socket::new(thread, Arc::clone(&session.client), stream);
+        Self::with_socket(Socket::new(thread, Arc::clone(&session.client), stream), thread, session)
+    }
+
+    fn with_socket(socket: Socket<'a>, thread: &'a Thread, session: Session) -> Self {
         Self {
             thread,
             links: None,
@@ -129,6 +147,7 @@ impl<'a> Connection<'a> {
             session,
             decoder: Decoder::default(),
             last_round: LastRound::default(),
+            load: Load::default(),
         }
     }
 
@@ -169,14 +188,14 @@ impl<'a> Connection<'a> {
         outcome.transpose().map(|login| login.is_some())
     }
 
-    async fn serve(&mut self) -> Result<(), Closed> {
+    async fn serve(&mut self, forwarder: Option<Box<DetachedForwarder>>) -> Result<Exit, Closed> {
         poll_fn(|cx| {
             self.session.client.set_waker(cx.waker());
             Poll::Ready(())
         })
         .await;
         if let Some(links) = self.links.filter(|_| self.session.client.is_proxied()) {
-            return Box::pin(self.serve_proxy(links)).await;
+            return Box::pin(self.serve_proxy(links, forwarder)).await;
         }
         loop {
             if self.session.client.is_subscribed() && self.may_get_multicasts() {
@@ -198,7 +217,16 @@ impl<'a> Connection<'a> {
             }
             self.session.release_invalidations();
             self.thread.node.clients.enforce_memory_limit();
+            if self.thread.shedding.is_on() && self.must_move(matches!(turn, Turn::Done { .. } | Turn::Flush))
+            {
+                return Ok(Exit::Move(None));
+            }
+            let waits = matches!(turn, Turn::Wait(_));
             self.after(turn).await?;
+            // Some clients end every batch with a long script, WAIT or a blocking command.
+            if waits && self.thread.shedding.is_on() && self.must_move(true) {
+                return Ok(Exit::Move(None));
+            }
         }
     }
 

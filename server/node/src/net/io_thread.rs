@@ -1,4 +1,4 @@
-//! One OS thread with one single-threaded runtime: it owns its connections for their whole life.
+//! One OS thread with one single-threaded runtime: it owns its connections until they close, or move to an idle thread.
 //!
 //! The listener hands a connection over through a queue; from then on nothing of it is touched by another thread but
 //! the few atomics in the client registry. The buffers that requests are read into and replies are written into belong
@@ -6,25 +6,27 @@
 //!
 //! The thread ends when its queue is closed: its runtime is dropped, and with it every connection.
 
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use nuthatch_lua::Running;
-use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime, RuntimeMetrics};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 use tokio::task::spawn_local;
 
-use super::connection;
+use super::connection::{self, Moving};
 use super::proxy::Links;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::waiting::Waiting;
 use crate::dispatch::expiry;
 use crate::dispatch::gather::Gather;
 use crate::dispatch::resume;
+use crate::dispatch::shedding::Goal;
 use crate::dispatch::thread::Thread;
 use crate::state::Node;
 use crate::sys::{clock, timer};
@@ -36,10 +38,46 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it waits for the replies of commands that have run.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The listener's end of an IO thread.
+enum Message {
+    Accepted(Accepted),
+    Moved(Box<Moving>),
+    Shed(Destination, Goal),
+}
+
+/// The thread to which another sheds connections.
+struct Destination {
+    /// Weak, so that the threads do not keep each other from ending.
+    queue: WeakUnboundedSender<Message>,
+    connections: Arc<AtomicUsize>,
+}
+
+/// What the tasks of a thread's connections share.
+struct Connections {
+    thread: Rc<Thread>,
+    links: Option<Rc<Links>>,
+    count: Arc<AtomicUsize>,
+    destination: RefCell<Option<Destination>>,
+}
+
+impl Connections {
+    /// A connection has closed, or is moving. Its destination is gone only if the node is stopping.
+    fn remove(&self, moving: Option<Box<Moving>>) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
+        if let Some(moving) = moving
+            && let Some(destination) = &*self.destination.borrow()
+            && let Some(queue) = destination.queue.upgrade()
+        {
+            destination.connections.fetch_add(1, Ordering::Relaxed);
+            let _ = queue.send(Message::Moved(moving));
+        }
+    }
+}
+
+/// The main thread's end of an IO thread.
 pub(crate) struct IoThread {
-    /// Bounded by the listener, which counts the connections.
-    queue: UnboundedSender<Accepted>,
+    /// Bounded by the listener, which counts the connections. The balancer adds at most one message a second.
+    queue: UnboundedSender<Message>,
+    metrics: Arc<OnceLock<RuntimeMetrics>>,
     connections: Arc<AtomicUsize>,
 }
 
@@ -49,6 +87,8 @@ impl IoThread {
         let (queue, incoming) = unbounded_channel();
         let connections = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&connections);
+        let metrics = Arc::new(OnceLock::new());
+        let own_metrics = Arc::clone(&metrics);
         let seed = clock::seed()?;
         let thread = thread::Builder::new().name(format!("io-{index}")).spawn(move || {
             let waiting = Waiting::new(
@@ -62,7 +102,7 @@ impl IoThread {
             let runtime = runtime(Arc::clone(&thread.gather));
             match runtime {
                 Ok(runtime) => {
-                    thread.node.telemetry.watch(runtime.metrics());
+                    thread.node.telemetry.watch(own_metrics.get_or_init(|| runtime.metrics()).clone());
                     runtime.block_on(serve(index, incoming, thread, count));
                 }
                 // Without this thread connections would hang: better no node than such a one.
@@ -72,7 +112,7 @@ impl IoThread {
                 }
             }
         })?;
-        Ok((Self { queue, connections }, thread))
+        Ok((Self { queue, metrics, connections }, thread))
     }
 
     /// How many connections the thread has.
@@ -80,10 +120,22 @@ impl IoThread {
         self.connections.load(Ordering::Relaxed)
     }
 
+    /// None until its runtime has started.
+    pub(super) fn metrics(&self) -> Option<&RuntimeMetrics> {
+        self.metrics.get()
+    }
+
+    /// Asks the thread to move connections to another.
+    pub(super) fn shed(&self, to: &Self, goal: Goal) {
+        let destination =
+            Destination { queue: to.queue.downgrade(), connections: Arc::clone(&to.connections) };
+        let _ = self.queue.send(Message::Shed(destination, goal));
+    }
+
     /// Hands a connection over.
     pub(crate) fn adopt(&self, stream: Accepted) {
         self.connections.fetch_add(1, Ordering::Relaxed);
-        if self.queue.send(stream).is_err() {
+        if self.queue.send(Message::Accepted(stream)).is_err() {
             self.connections.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -98,7 +150,7 @@ fn runtime(gather: Arc<Gather>) -> io::Result<LocalRuntime> {
 
 async fn serve(
     index: usize,
-    mut incoming: UnboundedReceiver<Accepted>,
+    mut incoming: UnboundedReceiver<Message>,
     thread: Rc<Thread>,
     count: Arc<AtomicUsize>,
 ) {
@@ -114,12 +166,26 @@ async fn serve(
         spawn_local(async move { own.waiting.hasten(&handle.replication().reign).await });
     }
     let links = Links::start(&thread, index, connection::spawn_forwarded);
-    while let Some(stream) = incoming.recv().await {
-        let (thread, count, links) = (Rc::clone(&thread), Arc::clone(&count), links.clone());
-        spawn_local(async move {
-            connection::run(stream, &thread, links.as_ref()).await;
-            count.fetch_sub(1, Ordering::Relaxed);
-        });
+    let connections =
+        Rc::new(Connections { thread: Rc::clone(&thread), links, count, destination: RefCell::default() });
+    while let Some(message) = incoming.recv().await {
+        let all = Rc::clone(&connections);
+        match message {
+            Message::Accepted(stream) => {
+                spawn_local(async move {
+                    all.remove(connection::run(stream, &all.thread, all.links.as_ref()).await);
+                });
+            }
+            Message::Moved(moving) => {
+                spawn_local(async move {
+                    all.remove(moving.resume(&all.thread, all.links.as_ref()).await);
+                });
+            }
+            Message::Shed(destination, goal) => {
+                all.destination.replace(Some(destination));
+                thread.shedding.begin(goal, clock::since_epoch());
+            }
+        }
     }
     resume::abort_all(&thread);
     // An element that was popped is lost unless its reply goes out.

@@ -72,8 +72,7 @@ enum Backlog {
     Paused,
 }
 
-pub(super) struct Translator<'a> {
-    thread: &'a Thread,
+pub(super) struct Translator {
     client: Arc<Client>,
     pub(super) stream: Stream,
     codec: Codec,
@@ -90,7 +89,7 @@ pub(super) struct Translator<'a> {
     has_written_silently: bool,
 }
 
-impl Drop for Translator<'_> {
+impl Drop for Translator {
     fn drop(&mut self) {
         // A client that has ended the connection itself may still be reading.
         if self.has_written_silently
@@ -130,11 +129,10 @@ impl Queue {
     }
 }
 
-impl<'a> Translator<'a> {
-    pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
+impl Translator {
+    pub(super) fn new(thread: &Thread, client: Arc<Client>, stream: Stream) -> Self {
         let seed = thread.scratch.borrow_mut().engine.rng.next_u64();
         Self {
-            thread,
             client,
             stream,
             codec: Codec::new(seed),
@@ -194,15 +192,20 @@ impl<'a> Translator<'a> {
     }
 
     /// Adds RESP to the buffer, or nothing at the end of the input.
-    pub(super) fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
+    pub(super) fn poll_read(
+        &mut self,
+        thread: &Thread,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<()> {
         // Until they are charged, the buffers must not count as data and evict keys.
         let _growth = exempt_growth();
-        let polled = self.poll_requests(cx, buffer);
-        self.charge();
+        let polled = self.poll_requests(thread, cx, buffer);
+        self.charge(thread);
         polled
     }
 
-    fn poll_requests(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
+    fn poll_requests(&mut self, thread: &Thread, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<()> {
         let start = buffer.filled().len();
         while buffer.filled().len() == start {
             if !self.unread.is_empty() {
@@ -219,7 +222,7 @@ impl<'a> Translator<'a> {
                 (Progress::Paused, _) => return Poll::Pending,
                 (Progress::Ready, Backlog::Incomplete) => {}
                 (Progress::Ready, Backlog::Ready) => {
-                    self.translate(buffer, start);
+                    self.translate(thread, buffer, start);
                     continue;
                 }
                 (Progress::Ready, Backlog::Paused) => {
@@ -248,50 +251,50 @@ impl<'a> Translator<'a> {
                 buffer.set_filled(start);
                 self.input = Direction::Ended;
             } else if is_blocked || !self.untranslated.is_empty() {
-                let is_kept = self.keep(&buffer.filled()[start..]);
+                let is_kept = self.keep(thread, &buffer.filled()[start..]);
                 buffer.set_filled(start);
                 if !is_kept {
                     break;
                 }
                 self.backlog = Backlog::Ready;
             } else {
-                self.translate(buffer, start);
+                self.translate(thread, buffer, start);
             }
         }
         Poll::Ready(())
     }
 
     /// Adds to the untranslated input. `false` if that would exceed a limit, for which the client is disconnected.
-    fn keep(&mut self, bytes: &[u8]) -> bool {
+    fn keep(&mut self, thread: &Thread, bytes: &[u8]) -> bool {
         let len = self.untranslated.len() + bytes.len();
-        if len as u64 > self.thread.node.config.settings().query_buffer_limit {
+        if len as u64 > thread.node.config.settings().query_buffer_limit {
             self.client.disconnect(Limit::QueryBuffer);
         } else if !headroom::can_buffer(2 * len) {
             self.client.disconnect(Limit::ProcessMemory);
         } else {
             self.untranslated.push(bytes);
             self.client.set_active(clock::now());
-            self.charge();
+            self.charge(thread);
         }
         !self.client.is_killed()
     }
 
     /// Replaces the client's bytes behind `start` with RESP. Without such bytes, it takes the untranslated input.
-    fn translate(&mut self, buffer: &mut ReadBuf<'_>, start: usize) {
+    fn translate(&mut self, thread: &Thread, buffer: &mut ReadBuf<'_>, start: usize) {
         let max_item_size = {
-            let settings = self.thread.node.config.settings();
+            let settings = thread.node.config.settings();
             // A longer argument would close the connection.
             let longest = (settings.max_bulk_len as usize).saturating_sub(Header::LEN);
             settings.service.memcached.max_item_size.min(longest)
         };
-        let resp = &mut *self.thread.translated.borrow_mut();
+        let resp = &mut *thread.translated.borrow_mut();
         resp.clear();
         let fresh = &buffer.filled()[start..];
         if fresh.is_empty() {
-            let taken = self.codec.read_requests(&self.untranslated, max_item_size, self.thread, resp);
+            let taken = self.codec.read_requests(&self.untranslated, max_item_size, thread, resp);
             self.untranslated.consume(taken);
         } else {
-            let taken = self.codec.read_requests(fresh, max_item_size, self.thread, resp);
+            let taken = self.codec.read_requests(fresh, max_item_size, thread, resp);
             if taken < fresh.len() {
                 self.untranslated.push(&fresh[taken..]);
             }
@@ -312,26 +315,26 @@ impl<'a> Translator<'a> {
             self.client.set_active(clock::now());
         }
         resp.clear();
-        self.codec.write_replies(b"", self.thread, resp);
+        self.codec.write_replies(b"", thread, resp);
         self.send(resp);
     }
 
     /// Translates replies, and sends them as far as the stream takes them. Returns how many bytes it has translated.
-    pub(super) fn try_write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(super) fn try_write(&mut self, thread: &Thread, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         if self.has_unsent() && !self.try_flush() {
             return Err(ErrorKind::WouldBlock.into());
         }
         let _growth = exempt_growth();
-        let out = &mut *self.thread.translated.borrow_mut();
+        let out = &mut *thread.translated.borrow_mut();
         out.clear();
         let mut taken = 0;
         for slice in slices {
             let resp = &slice[..slice.len().min(WRITE_MAX - taken)];
-            self.codec.write_replies(resp, self.thread, out);
+            self.codec.write_replies(resp, thread, out);
             taken += resp.len();
         }
         self.send(out);
-        self.charge();
+        self.charge(thread);
         Ok(taken)
     }
 
@@ -386,13 +389,13 @@ impl<'a> Translator<'a> {
     }
 
     #[inline]
-    fn charge(&mut self) {
+    fn charge(&mut self, thread: &Thread) {
         let queues = [&self.untranslated, &self.unread, &self.unsent];
         let held = queues.iter().map(|queue| queue.bytes.capacity()).sum::<usize>() + self.codec.allocated();
         if held != self.charged {
             self.charged = held;
             self.client.set_translation(held);
-            self.thread.node.clients.enforce_memory_limit();
+            thread.node.clients.enforce_memory_limit();
         }
     }
 }

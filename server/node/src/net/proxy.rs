@@ -26,11 +26,12 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use nuthatch_cluster::forwarding::entry::{
-    self, Barrier, Caller, Drain, Exchange, Halt, Host, Input, Job, Position, Profile, ReadRules, Step,
+    self, Barrier, Caller, Drain, Exchange, Halt, History, Host, Input, Job, Position, Profile, ReadRules,
+    Step,
 };
 use tokio::time::{sleep, timeout};
 
-use self::host::Entry;
+use self::host::{Entry, Link};
 use self::idle::Idle;
 pub(super) use self::links::Links;
 use self::replies::Replies;
@@ -61,6 +62,13 @@ pub(super) struct Forwarder {
     idle: Idle,
 }
 
+/// What a [`Forwarder`] takes to another thread, where it opens new channels.
+pub(super) struct DetachedForwarder {
+    history: History,
+    /// Present if a write of the client may still be on its way there. Otherwise the client uses the links of its new thread.
+    link: Option<Link>,
+}
+
 /// Takes one round to the owners and back.
 struct Driver<'a, 's> {
     thread: &'a Thread,
@@ -79,6 +87,24 @@ impl Forwarder {
     pub(super) async fn new(links: Rc<Links>, client: Arc<Client>) -> Self {
         let channels = Channels::new(Entry::new(links, client).await);
         Self { channels, replies: Replies::default(), idle: Idle::default() }
+    }
+
+    /// Whether the client would not notice new channels. The owners know which keys it tracks.
+    pub(super) fn can_detach(&self, session: &Session) -> bool {
+        session.tracker.is_none() && self.channels.are_replaceable()
+    }
+
+    pub(super) fn detach(mut self) -> Box<DetachedForwarder> {
+        let history = self.channels.take_history();
+        let link = history.has_lost_requests().then_some(self.channels.host.link);
+        Box::new(DetachedForwarder { history, link })
+    }
+
+    pub(super) fn restore(&mut self, detached: DetachedForwarder) {
+        self.channels.restore(detached.history);
+        if let Some(link) = detached.link {
+            self.channels.host.link = link;
+        }
     }
 
     /// Attends to the channels between two rounds, and starts an empty round if they need a refresh.

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::input::{Input, RESERVES_FROM};
 use super::output::Output;
-use super::wire::Wire;
+use super::wire::{DetachedWire, Wire};
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
 use crate::dispatch::logged_copies;
@@ -86,6 +86,23 @@ pub(super) struct Socket<'a> {
     eof: Option<bool>,
 }
 
+/// A flushed socket on its way to another thread.
+pub(super) struct DetachedSocket {
+    stream: DetachedWire,
+    input: Input,
+    decoded: usize,
+}
+
+impl DetachedSocket {
+    pub(super) fn attach(self, thread: &Thread, client: Arc<Client>) -> Socket<'_> {
+        Socket {
+            input: self.input,
+            decoded: self.decoded,
+            ..Socket::with_wire(thread, client, self.stream.attach(thread))
+        }
+    }
+}
+
 #[inline]
 fn is_short_of_memory() -> bool {
     BUDGET.admit(true) == Admission::Wait
@@ -93,9 +110,14 @@ fn is_short_of_memory() -> bool {
 
 impl<'a> Socket<'a> {
     pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
+        let stream = Wire::new(thread, &client, stream);
+        Self::with_wire(thread, client, stream)
+    }
+
+    fn with_wire(thread: &'a Thread, client: Arc<Client>, stream: Wire<'a>) -> Self {
         Self {
             thread,
-            stream: Wire::new(thread, &client, stream),
+            stream,
             client,
             input: Input::default(),
             output: Output::default(),
@@ -104,6 +126,11 @@ impl<'a> Socket<'a> {
             reads: 0,
             eof: None,
         }
+    }
+
+    pub(super) fn detach(self) -> DetachedSocket {
+        debug_assert!(self.is_flushed(), "a connection moves only after its replies are sent");
+        DetachedSocket { stream: self.stream.detach(), input: self.input, decoded: self.decoded }
     }
 
     /// Waits until there may be bytes, or there are pushes.
@@ -359,14 +386,15 @@ impl<'a> Socket<'a> {
 
     /// Has the translation for a Memcached client accept only a login.
     pub(super) fn require_login(&mut self) {
-        if let Wire::Memcached(translator) = &mut self.stream {
+        if let Wire::Memcached(translator, _) = &mut self.stream {
             translator.require_login();
         }
     }
 
     /// Whether every request that was read has run.
     pub(super) fn is_between_requests(&self) -> bool {
-        self.input.len() == 0 && !matches!(&self.stream, Wire::Memcached(translator) if !translator.is_idle())
+        self.input.len() == 0
+            && !matches!(&self.stream, Wire::Memcached(translator, _) if !translator.is_idle())
     }
 
     pub(super) fn has_eof(&self) -> bool {

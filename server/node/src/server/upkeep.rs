@@ -13,6 +13,8 @@ use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
+use crate::net::balancer::Balancer;
+use crate::net::io_thread::IoThread;
 use crate::ops::clock::Watcher;
 use crate::state::Node;
 use crate::state::shutdown::Stage;
@@ -43,7 +45,8 @@ fn has_listeners(node: &Node) -> bool {
 }
 
 /// Samples the counters; ends idle clients and those that do not take what they are sent. Runs on the main thread.
-pub(crate) async fn watch(node: &Arc<Node>) {
+pub(crate) async fn watch(node: &Arc<Node>, threads: &[IoThread]) {
+    let mut balancer = Balancer::new(threads);
     let (mut checked, mut seen) = (clock::now(), 0);
     // A node of a cluster begins as one that does not serve.
     let (mut served, mut clocks) = (false, Watcher::default());
@@ -64,6 +67,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         clocks.tick(node).await;
         node.telemetry.sample(now.0);
         node.peak.sample();
+        balancer.tick();
         if memory::is_over_limit(&node.config.settings()) {
             node.activity.note();
             Total::OverLimit.add(SAMPLE_EVERY.subsec_millis().into());

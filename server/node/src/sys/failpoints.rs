@@ -47,6 +47,10 @@ pub(crate) fn always_parallel() -> bool {
     *IS_SET.get_or_init(|| std::env::var_os(ALWAYS_PARALLEL).is_some())
 }
 
+/// The variable that has connections move between IO threads all the time, whatever the load.
+#[doc(hidden)]
+pub const ALWAYS_MOVE: &str = "NUTHATCH_ALWAYS_MOVE";
+
 /// Waits for as long as [`LATE_TURNS`] says.
 #[cfg(debug_assertions)]
 pub(crate) fn be_late() {

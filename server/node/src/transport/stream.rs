@@ -5,7 +5,7 @@
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -102,6 +102,18 @@ impl Stream {
         }
     }
 
+    /// Has the current runtime poll the socket. After an error the stream still works.
+    pub(crate) fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => register_again(stream, TcpStream::from_std, TcpStream::into_std),
+            Self::Tls(stream) => {
+                register_again(stream.socket_mut(), TcpStream::from_std, TcpStream::into_std)
+            }
+            Self::Unix(stream) => register_again(stream, UnixStream::from_std, UnixStream::into_std),
+            Self::Forwarded(_) => Ok(()),
+        }
+    }
+
     /// The peer's address and the local one.
     pub(crate) fn addresses(&self) -> io::Result<(Address, Address)> {
         match self {
@@ -179,6 +191,17 @@ impl Stream {
             Self::Forwarded(pipe) => pipe.poll_drained(cx, WINDOW / 2).map(|_| Ok(())),
         }
     }
+}
+
+/// A duplicate stands in meanwhile. So no failure closes the connection, and it keeps the descriptor that CLIENT LIST shows.
+fn register_again<S: AsFd, T: From<OwnedFd>>(
+    socket: &mut S,
+    register: fn(T) -> io::Result<S>,
+    deregister: fn(S) -> io::Result<T>,
+) -> io::Result<()> {
+    let duplicate = register(socket.as_fd().try_clone_to_owned()?.into())?;
+    *socket = register(deregister(std::mem::replace(socket, duplicate))?)?;
+    Ok(())
 }
 
 /// The user names in that field of a verified certificate.

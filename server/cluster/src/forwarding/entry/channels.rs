@@ -74,6 +74,24 @@ pub struct Channels<H: Host> {
     refreshed: LogIndex,
     /// This node's membership in it, if it had slots and the client listened.
     membership: Option<Membership>,
+    /// A channel was dropped with requests that may still be on their way.
+    has_lost_requests: bool,
+}
+
+/// What a client keeps when all its channels are replaced. Unlike those, it can move to another thread.
+pub struct History {
+    profile: Profile,
+    former_writes: FormerWrites,
+    has_gap: bool,
+    id: Option<u64>,
+    attempts: u64,
+    has_lost_requests: bool,
+}
+
+impl History {
+    pub fn has_lost_requests(&self) -> bool {
+        self.has_lost_requests
+    }
 }
 
 impl<H: Host> Channels<H> {
@@ -95,6 +113,7 @@ impl<H: Host> Channels<H> {
             has_met_failure: false,
             refreshed: LogIndex::default(),
             membership: None,
+            has_lost_requests: false,
         }
     }
 
@@ -159,10 +178,51 @@ impl<H: Host> Channels<H> {
 
     /// Drops all channels, with the state that the owners have for them.
     pub fn close_all(&mut self) {
+        self.has_lost_requests |= self.open.iter().any(|channel| channel.outstanding > 0);
         self.open.clear();
         if self.watch != Watch::None {
             self.watch = Watch::Lost;
         }
+    }
+
+    /// Between two rounds: whether the owners have no state of the client that new channels would lack.
+    pub fn are_replaceable(&self) -> bool {
+        let is_plain = |channel: &Channel<H>| {
+            matches!(channel.role, Role::Primary(_))
+                && channel.stream == Stream::Open
+                && channel.outstanding == 0
+        };
+        !self.follows_topology()
+            && self.watch == Watch::None
+            && self.reads.is_unused()
+            && self.open.iter().all(is_plain)
+    }
+
+    /// Drops channels that [are replaceable](Self::are_replaceable).
+    pub fn take_history(&mut self) -> History {
+        let has_gap = !self.knows_position();
+        let routes = self.host.routes();
+        for channel in self.open.drain(..).filter(|channel| channel.writes != Writes::None) {
+            self.former_writes.add(channel.role.epoch(), channel.writes, &routes);
+        }
+        History {
+            profile: std::mem::take(&mut self.profile),
+            former_writes: std::mem::take(&mut self.former_writes),
+            has_gap,
+            id: self.id.take(),
+            attempts: std::mem::take(&mut self.attempts),
+            has_lost_requests: self.has_lost_requests,
+        }
+    }
+
+    /// Continues the client of other channels, before the first round.
+    pub fn restore(&mut self, history: History) {
+        self.profile = history.profile;
+        self.former_writes = history.former_writes;
+        self.reads.has_gap = history.has_gap;
+        self.id = history.id;
+        self.attempts = history.attempts;
+        self.has_lost_requests = history.has_lost_requests;
     }
 
     pub(super) fn close_replicas(&mut self) {
@@ -307,6 +367,7 @@ impl<H: Host> Channels<H> {
     #[cold]
     fn remove(&mut self, index: usize, end: End, routes: &Routes) {
         let channel = self.open.remove(index);
+        self.has_lost_requests |= channel.outstanding > 0;
         if channel.writes > Writes::Confirmed {
             self.former_writes.add(channel.role.epoch(), channel.writes, routes);
         }

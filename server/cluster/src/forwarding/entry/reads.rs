@@ -47,6 +47,11 @@ impl Reads {
         self.encode();
     }
 
+    /// Whether the client has never set a condition or been given a token.
+    pub(super) fn is_unused(&self) -> bool {
+        self.for_primaries.is_none() && self.written.shards() == 0
+    }
+
     fn encode(&mut self) {
         if self.rules.staleness.is_none() && self.rules.token.is_none() && self.for_primaries.is_none() {
             return;

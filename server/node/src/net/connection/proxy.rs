@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{Closed, Connection};
+use super::{Closed, Connection, Exit};
 use crate::admin::Deferral;
 use crate::dispatch::Turn;
 use crate::dispatch::deferred::Deferred;
-use crate::net::proxy::{Forwarder, Links};
+use crate::net::proxy::{DetachedForwarder, Forwarder, Links};
 use crate::state::session::Replies;
 use crate::state::shutdown::{
     DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE, MOVING_BUSY_AFTER, MOVING_TIMEOUT,
@@ -17,10 +17,14 @@ use crate::state::shutdown::{
 use crate::sys::clock;
 
 impl Connection<'_> {
-    pub(super) async fn serve_proxy(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
-        self.session.proxy = Some(Box::default());
-        let ended = self.forward_rounds(links).await;
-        if self.thread.node.draining_since.get().is_some() {
+    pub(super) async fn serve_proxy(
+        &mut self,
+        links: &Rc<Links>,
+        detached: Option<Box<DetachedForwarder>>,
+    ) -> Result<Exit, Closed> {
+        self.session.proxy.get_or_insert_default();
+        let ended = self.forward_rounds(links, detached).await;
+        if self.thread.node.draining_since.get().is_some() && !matches!(ended, Ok(Exit::Move(_))) {
             // A client that expects no replies would not notice that its requests are discarded.
             if self.session.client.listener.is_memcached() || self.session.replies == Replies::Off {
                 self.socket.reset_on_close();
@@ -31,9 +35,16 @@ impl Connection<'_> {
         ended
     }
 
-    async fn forward_rounds(&mut self, links: &Rc<Links>) -> Result<(), Closed> {
+    async fn forward_rounds(
+        &mut self,
+        links: &Rc<Links>,
+        detached: Option<Box<DetachedForwarder>>,
+    ) -> Result<Exit, Closed> {
         let mut last_read = None;
         let mut forwarder = Forwarder::new(Rc::clone(links), Arc::clone(&self.session.client)).await;
+        if let Some(detached) = detached {
+            forwarder.restore(*detached);
+        }
         let mut postponed = None::<Deferred>;
         loop {
             let reads = self.socket.reads;
@@ -65,8 +76,15 @@ impl Connection<'_> {
                 if (is_due && is_emptied && self.is_at_rest())
                     || (since.elapsed() >= DRAIN_FORCED_AFTER && !has_begun)
                 {
-                    return Ok(());
+                    return Ok(Exit::Close);
                 }
+            }
+            if self.thread.shedding.is_on()
+                && self.must_move(
+                    matches!(turn, Turn::Done { .. } | Turn::Flush) && forwarder.can_detach(&self.session),
+                )
+            {
+                return Ok(Exit::Move(Some(forwarder.detach())));
             }
             match turn {
                 Turn::Wait(request)

@@ -36,7 +36,7 @@ pub(super) struct Entry {
     pub(super) client: Arc<Client>,
     /// That of the task that steps the machines.
     waker: Waker,
-    link: Link,
+    pub(super) link: Link,
     /// The scripts that the client has sent.
     pub(super) scripts: Vec<Digest>,
     /// Each keeps a new primary of the single layout waiting.
@@ -48,7 +48,7 @@ pub(super) struct Entry {
 
 /// The index of the links that carry the client's channels.
 #[derive(Clone, Copy)]
-enum Link {
+pub(super) enum Link {
     Free(u16),
     /// A link replaces only its own predecessor, in which a write of the client may still be on its way.
     Bound(u16),
