@@ -82,6 +82,7 @@ const ROOMS: &[Room] = &[
             "bitflags",
             "ciborium",
             "crc",
+            "crc-fast",
             "foldhash",
             "half",
             "hashbrown",

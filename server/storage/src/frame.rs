@@ -125,6 +125,11 @@ impl<R: Read + Seek> FrameReader<R> {
         self.at
     }
 
+    /// The last frame's records, followed by its label.
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.payload
+    }
+
     /// The next frame, or `None` at the end. A torn tail is [`Problem::Torn`].
     pub fn next_frame(&mut self) -> Result<Option<Frame<'_>>, Problem> {
         let at = self.at;

@@ -26,7 +26,7 @@ pub use lock::SnapshotLock;
 pub use log::{AppendLog, Durability, Event, Fsync, Rewrite, Status, Ticket};
 pub use owner::Owner;
 #[doc(hidden)]
-pub use snapshot::Spool;
+pub use snapshot::{Batch, Spool};
 pub use snapshot::{Block, HISTORY_FIELD, Origin, SnapshotReader, SnapshotWriter};
 #[doc(hidden)]
 pub use workers::Workers;

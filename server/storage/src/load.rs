@@ -1,34 +1,32 @@
 //! Loads a snapshot or an append log into an empty engine.
 //!
-//! The calling thread reads and verifies the files while workers insert keys. Blocks of a snapshot are independent, so
+//! The calling thread reads the files while workers insert keys. Blocks of a snapshot are independent, so
 //! they are dealt out in turn. Records only need their order within a slot, so each worker replays its own slots.
 
+mod blocks;
 mod replay;
-mod workers;
+mod rounds;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
-use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use nuthatch_engine::internal::INDEXES_FIELD;
-use nuthatch_engine::{BadPiece, Context, Engine, LoadError, Loaded, NoEffects, RdbReader, Rng, Stats};
+use nuthatch_engine::{Context, Engine, LoadError, Loaded, NoEffects, RdbReader, Rng, Stats};
 use nuthatch_proto::ids::Timestamp;
-use parking_lot::Mutex;
 
+use self::rounds::Task;
 use crate::directory::Directory;
 use crate::error::{Error, InFile, Problem};
 use crate::frame::{FILE_HEADER_LEN, FrameReader};
 use crate::history::HISTORY;
 use crate::log::Segment;
-use crate::{Block, ClockReading, Origin, Position, SnapshotReader};
+use crate::{ClockReading, Origin, Position, SnapshotReader, Workers};
 
-const READ_BUFFER: usize = 256 * 1024;
+/// Well below the length of a block, most of which then bypasses the buffer.
+const READ_BUFFER: usize = 64 * 1024;
 const CLOCK_MAX: u64 = 4096;
-
-/// A longer block has a large value. Its worker reads it from the file again, so that it is never in memory whole.
-const HELD_BLOCK_MAX: u64 = 2 << 20;
 
 /// The progress of a load, shared with other threads.
 #[derive(Debug, Default)]
@@ -103,6 +101,15 @@ pub struct Loader<'a> {
     pub progress: &'a LoadProgress,
 }
 
+/// A frame of the eviction history, with its offset.
+type HistoryFrame = Option<(u64, Vec<u8>)>;
+
+impl Task for HistoryFrame {
+    fn is_empty(&self) -> bool {
+        self.is_none()
+    }
+}
+
 /// Replaces the search indexes with those that are stored at that offset.
 fn set_definitions(engine: &Engine, bytes: &[u8], at: u64) -> Result<(), Problem> {
     match engine.decode_definitions(bytes) {
@@ -156,55 +163,44 @@ impl Loader<'_> {
 
     /// Loads a snapshot that has a position. `exact` keeps expired and hidden keys, to which later records may refer.
     pub fn snapshot(&self, path: &Path, exact: bool) -> Result<(Position, Loaded), Error> {
+        self.snapshot_on(&Workers::new(self.threads), path, exact)
+    }
+
+    /// The same on an existing pool.
+    #[doc(hidden)]
+    pub fn snapshot_on(
+        &self,
+        workers: &Workers,
+        path: &Path,
+        exact: bool,
+    ) -> Result<(Position, Loaded), Error> {
         let mut reader = SnapshotReader::new(self.progress.open(path).in_file(path)?);
         let Origin::Positioned(position) = reader.origin().in_file(path)? else {
             return Err(Problem::damaged(0, "the header has no position")).in_file(path);
         };
-        let wall_offset = Self::snapshot_clock(path).unwrap_or_default().wall_offset;
-        let total = Mutex::new(Loaded::default());
-        let insert = |(block, keys): (Block, Range<u64>)| match self.with_context(|cx| {
-            cx.wall_offset = wall_offset;
-            if !block.keys.is_empty() {
-                return Ok(self.engine.load_piece(cx, block.db, &block.keys, exact));
-            }
-            // The progress has counted these bytes already.
-            let mut file = Counted {
-                file: File::open(path)?,
-                read: &AtomicU64::new(0),
-                cancelled: &self.progress.cancelled,
-            };
-            file.seek(SeekFrom::Start(keys.start))?;
-            let input = BufReader::with_capacity(READ_BUFFER, file);
-            self.engine.load_piece_from(cx, block.db, input, keys.end - keys.start, exact)
-        })? {
-            Ok(loaded) => {
-                let mut total = total.lock();
-                total.keys += loaded.keys;
-                total.expired += loaded.expired;
-                Ok(())
-            }
-            Err(BadPiece::NoDatabase(db)) => Err(Problem::Database(db)),
-            Err(error) => Err(Problem::damaged(block.at, error)),
-        };
-        workers::run(self.threads, insert, |workers| {
-            while let Some((block, keys)) = reader.next_block_within(HELD_BLOCK_MAX)? {
-                if exact || !block.hidden {
-                    workers.send_to_next((block, keys))?;
-                }
-            }
-            Ok(())
-        })
-        .in_file(path)?;
+        let loaded = self.blocks(workers, &mut reader, path, exact).in_file(path)?;
         if let Some(bytes) = Self::snapshot_field(path, INDEXES_FIELD) {
             set_definitions(self.engine, &bytes, 0).in_file(path)?;
         }
-        Ok((position, Loaded { libraries: reader.into_libraries(), ..total.into_inner() }))
+        Ok((position, Loaded { libraries: reader.into_libraries(), ..loaded }))
     }
 
     /// Loads the append log in `path`. `replayed` sees the records behind the base in order, with their replication
     /// offset. A torn tail is cut off if `cut_torn` allows it; no file is changed if loading fails.
     pub fn log(
         &self,
+        path: &Path,
+        cut_torn: bool,
+        replayed: impl FnMut(u64, &[u8]),
+    ) -> Result<Recovered, Error> {
+        self.log_on(&Workers::new(self.threads), path, cut_torn, replayed)
+    }
+
+    /// The same on an existing pool.
+    #[doc(hidden)]
+    pub fn log_on(
+        &self,
+        workers: &Workers,
         path: &Path,
         cut_torn: bool,
         mut replayed: impl FnMut(u64, &[u8]),
@@ -217,13 +213,22 @@ impl Loader<'_> {
         let sizes = sizes.collect::<Result<Vec<_>, _>>()?;
         let log_size = sizes.iter().sum();
         self.progress.total.store(base_size + log_size, Relaxed);
-        let (mut position, mut loaded) = self.snapshot(&directory.base(manifest.base), true)?;
+        let (mut position, mut loaded) = self.snapshot_on(workers, &directory.base(manifest.base), true)?;
         let base_offset = position.offset;
         for (index, number) in manifest.segments().enumerate() {
             let path = directory.segment(number);
             // A segment is synced before the next one gets its first frame.
             let is_tail = sizes[index + 1..].iter().all(|&size| size == FILE_HEADER_LEN);
-            match self.replay(&path, number, base_offset, &mut position, &mut loaded.libraries, &mut replayed) {
+            let reader =
+                FrameReader::new(self.progress.open(&path).in_file(&path)?, number).in_file(&path)?;
+            match self.replay(
+                workers,
+                reader,
+                base_offset,
+                &mut position,
+                &mut loaded.libraries,
+                &mut replayed,
+            ) {
                 Err(Problem::Torn(at)) if !is_tail => Err(Problem::damaged(at, "the file is cut off")),
                 Err(Problem::Torn(at)) if cut_torn => cut(&path, at, sizes[index]).map_err(Problem::Io),
                 result => result,
@@ -234,7 +239,7 @@ impl Loader<'_> {
         }
         let history = path.join(HISTORY);
         if history.exists()
-            && let Err(error) = self.history(&history, manifest.base)
+            && let Err(error) = self.history(workers, &history, manifest.base)
         {
             tracing::warn!(file = %history.display(), %error, "Ignoring the eviction history");
         }
@@ -244,17 +249,20 @@ impl Loader<'_> {
         Ok(Recovered { position, loaded, directory, segment, base_size, log_size })
     }
 
-    fn history(&self, path: &Path, base: u32) -> Result<(), Problem> {
+    fn history(&self, workers: &Workers, path: &Path, base: u32) -> Result<(), Problem> {
         let mut reader = FrameReader::new(self.progress.open(path)?, base)?;
-        let import = |(at, piece): (u64, Vec<u8>)| {
-            self.engine.import_history(self.now, &piece).map_err(|error| Problem::damaged(at, error))
-        };
-        workers::run(self.threads, import, |workers| {
-            while let Some(frame) = reader.next_frame()? {
-                workers.send_to_next((frame.at, frame.records.to_vec()))?;
+        let read = |tasks: &mut [HistoryFrame], _| {
+            for task in tasks {
+                let Some(frame) = reader.next_frame()? else { return Ok(false) };
+                *task = Some((frame.at, frame.records.to_vec()));
             }
-            Ok(())
-        })
+            Ok(true)
+        };
+        let import = |task: &mut HistoryFrame| {
+            let Some((at, piece)) = task else { return Ok(()) };
+            self.engine.import_history(self.now, piece).map_err(|error| Problem::damaged(*at, error))
+        };
+        rounds::run(workers, self.threads, read, import, |task| *task = None)
     }
 
     fn with_context<R>(&self, work: impl FnOnce(&mut Context<'_>) -> R) -> R {

@@ -4,16 +4,18 @@
 //! can hand blocks to threads without parsing them, and can name the offset of any damage. Keys of slots in migration
 //! that the shard does not own are wrapped in a third field, which hides them from other readers.
 
+mod batch;
 mod read;
 mod scratch;
 mod spool;
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use nuthatch_engine::{Outline, RdbWriter};
 
 use crate::Position;
+pub use batch::Batch;
+pub(crate) use read::BlockHeader;
 pub use read::{Block, Origin, SnapshotReader};
 pub use spool::Spool;
 
@@ -30,15 +32,14 @@ const LENGTH_32: u8 = 0x80;
 const LENGTH_64: u8 = 0x81;
 
 /// How many bytes of keys are buffered before they are written as blocks.
-const BLOCK_LEN: usize = 1 << 20;
+const BLOCK_LEN: usize = 256 * 1024;
 
 /// Writes a snapshot from the pieces that the engine hands out.
 #[derive(Debug)]
 pub struct SnapshotWriter<W> {
     rdb: RdbWriter<W>,
     has_fields: bool,
-    /// By database, and by whether they are hidden.
-    blocks: BTreeMap<(usize, bool), Vec<u8>>,
+    batch: Batch,
     buffered: usize,
 }
 
@@ -61,14 +62,14 @@ impl<W: Write> SnapshotWriter<W> {
             )?;
         }
         rdb.put_libraries(&outline.libraries)?;
-        Ok(Self { rdb, has_fields: position.is_some(), blocks: BTreeMap::new(), buffered: 0 })
+        Ok(Self { rdb, has_fields: position.is_some(), batch: Batch::default(), buffered: 0 })
     }
 
     /// Starts a plain file for Valkey 9.
     pub fn for_valkey(out: W, outline: &Outline, fields: &[(&str, &str)]) -> io::Result<Self> {
         let mut rdb = RdbWriter::for_valkey(out, outline, fields)?;
         rdb.put_libraries(&outline.libraries)?;
-        Ok(Self { rdb, has_fields: false, blocks: BTreeMap::new(), buffered: 0 })
+        Ok(Self { rdb, has_fields: false, batch: Batch::default(), buffered: 0 })
     }
 
     /// Adds keys of a database. Hidden keys are only loaded by a cluster node, and are left out of a plain file.
@@ -76,7 +77,7 @@ impl<W: Write> SnapshotWriter<W> {
         if keys.len() >= BLOCK_LEN {
             return self.write_block(db, keys, hidden);
         }
-        self.blocks.entry((db, hidden)).or_default().extend_from_slice(keys);
+        self.batch.keys(hidden).entry(db).or_default().extend_from_slice(keys);
         self.buffered += keys.len();
         if self.buffered >= BLOCK_LEN { self.write_buffered() } else { Ok(()) }
     }
@@ -89,16 +90,9 @@ impl<W: Write> SnapshotWriter<W> {
 
     fn write_buffered(&mut self) -> io::Result<()> {
         self.buffered = 0;
-        let mut last = None;
-        for ((db, hidden), mut keys) in std::mem::take(&mut self.blocks) {
-            if !keys.is_empty() {
-                self.write_block(db, &keys, hidden)?;
-                keys.clear();
-                last = Some(((db, hidden), keys));
-            }
-        }
-        // A full cache would fill a freed buffer's memory, and then evict in a burst for the next.
-        self.blocks.extend(last);
+        let mut batch = std::mem::take(&mut self.batch);
+        batch.write_to(self)?;
+        self.batch = batch;
         Ok(())
     }
 

@@ -18,7 +18,7 @@ mod changes;
 mod parts;
 mod progress;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -117,6 +117,17 @@ pub struct SnapshotBacklog {
     pub bytes: usize,
     /// Whether it has flushed keys or removed large values, which it frees as it saves them.
     pub has_detached: bool,
+}
+
+/// What [`Engine::copy_small_keys`] has left of a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unsaved {
+    /// The slot is saved, or its rest waits for [`Engine::drain_snapshot`].
+    Nothing,
+    /// Keys for the next call.
+    Keys,
+    /// A large value in that database is next, which needs [`Engine::copy_slice_to_sink`].
+    LargeValue(usize),
 }
 
 /// A snapshot that is being taken.
@@ -428,6 +439,41 @@ impl Engine {
         pace()
     }
 
+    /// Appends about so many bytes of a slot's unsaved keys to `keys`, by database. They bypass the sink, so several threads can
+    /// copy different slots without meeting.
+    #[doc(hidden)]
+    pub fn copy_small_keys(
+        &self,
+        slot: Slot,
+        mut bytes: usize,
+        keys: &mut BTreeMap<usize, Vec<u8>>,
+    ) -> Unsaved {
+        let Some(snapshot) = self.running_snapshot() else { return Unsaved::Nothing };
+        let swaps = snapshot.swaps.load(Ordering::Relaxed);
+        for db in 0..snapshot.slots.len() {
+            let mut is_at_large = false;
+            let is_left = self.work_on_slice(&snapshot, Place { db, slot }, |progress, source| {
+                let keys = keys.entry(source.db).or_default();
+                let before = keys.len();
+                is_at_large = progress.append_small(source, bytes, keys);
+                bytes = bytes.saturating_sub(keys.len() - before);
+            });
+            if is_left {
+                return if is_at_large { Unsaved::LargeValue(db) } else { Unsaved::Keys };
+            }
+        }
+        // A swap may have moved unsaved keys to a database that was passed.
+        if snapshot.swaps.load(Ordering::Relaxed) == swaps { Unsaved::Nothing } else { Unsaved::Keys }
+    }
+
+    /// Hands the sink a slot's next slice, whatever it holds.
+    #[doc(hidden)]
+    pub fn copy_slice_to_sink(&self, db: usize, slot: Slot) {
+        if let Some(snapshot) = self.running_snapshot() {
+            self.copy_slice(&snapshot, Place { db, slot });
+        }
+    }
+
     /// Saves a slice of the keys that only the snapshot still has, and hands its backlog to the sink. It locks no slot, and must
     /// not overlap [`Self::end_snapshot`]. Returns whether more may be left.
     #[doc(hidden)]
@@ -443,13 +489,24 @@ impl Engine {
 
     /// Returns whether more of the slot is left.
     fn copy_slice(&self, snapshot: &Snapshot, place: Place) -> bool {
+        let is_left = self.work_on_slice(snapshot, place, Progress::advance);
+        snapshot.hand_on();
+        is_left
+    }
+
+    /// Locks a slot for one slice. Returns whether more of it is left.
+    fn work_on_slice(
+        &self,
+        snapshot: &Snapshot,
+        place: Place,
+        work: impl FnOnce(&mut Progress, &Source<'_>),
+    ) -> bool {
         let Some(cell) = self.existing_slot(place) else { return false };
         let _step = work::Step::begin("a snapshot");
         let slot = cell.lock();
-        let is_left = snapshot.work_on(self.hash(), place, &slot, Progress::advance);
+        let is_left = snapshot.work_on(self.hash(), place, &slot, work);
         // Or this thread would have the lock again before a waiting one has woken.
         MutexGuard::unlock_fair(slot);
-        snapshot.hand_on();
         is_left
     }
 

@@ -9,6 +9,7 @@
 //!
 //! Source: Redis' documentation of the RDB format and `rdb.h` for the numbers of types and versions.
 
+pub(crate) mod checksum;
 pub(crate) mod file;
 mod format;
 mod libraries;

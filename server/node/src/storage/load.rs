@@ -7,10 +7,8 @@
 mod redis_aof;
 
 use std::fs;
-use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::thread;
 
 use nuthatch_acl::Renames;
 use nuthatch_cluster::replication::disk::DiskCopy;
@@ -28,6 +26,7 @@ use crate::effects::Effects;
 use crate::effects::disk::ownership::{loads_log, owner};
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
 use crate::sys::memory::BUDGET;
+use crate::sys::workers::{WORKERS, yield_to_requests};
 use crate::sys::{clock, headroom};
 
 /// One thread reads the file, and cannot keep more than about this many busy.
@@ -88,10 +87,13 @@ pub(crate) fn load(
     progress: &LoadProgress,
 ) -> Result<Option<Source>, CannotLoad> {
     // Also for the snapshots of a primary, later.
-    engine.set_loading_pause(headroom::pause_applying);
+    engine.set_loading_pause(|| {
+        headroom::pause_applying();
+        yield_to_requests();
+    });
     let affordable =
         BUDGET.process_limit().map_or(THREADS_MAX, |limit| limit.div_ceil(LIMIT_PER_THREAD) as usize);
-    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX).min(affordable);
+    let threads = WORKERS.size().min(THREADS_MAX).min(affordable);
     let loader = Loader { engine, now: clock::now(), threads, progress };
     let (root, directory) = (settings.append_log_path(), effects.disk.files.log_path(settings));
     if Directory::has_log(&directory) {
@@ -160,8 +162,9 @@ fn load_log(
         }
     };
     let stream = stream_position::take_from_log(&path, settings.databases).filter(|_| !in_cluster);
-    let recovered =
-        loader.log(&path, settings.persistence.load_truncated, refill).map_err(CannotLoad::log)?;
+    let recovered = loader
+        .log_on(&WORKERS, &path, settings.persistence.load_truncated, refill)
+        .map_err(CannotLoad::log)?;
     let position = Some(recovered.position.clone()).filter(|position| !position.label.is_empty());
     if position.is_some() && !in_cluster {
         let reason = "a cluster node wrote it; start with `cluster-enabled yes`, or move it away".to_owned();
@@ -222,7 +225,8 @@ fn load_dump(
     let loaded = if position.is_some() {
         let stream = stream_position::of_snapshot(&path, settings.databases).filter(|_| !in_cluster);
         // Expired keys stay until the stream deletes them, on this node as on the others.
-        let (_, loaded) = loader.snapshot(&path, in_cluster || stream.is_some()).map_err(failed)?;
+        let (_, loaded) =
+            loader.snapshot_on(&WORKERS, &path, in_cluster || stream.is_some()).map_err(failed)?;
         stream.into_iter().for_each(|stream| effects.feed.restore(loader.engine, stream));
         loaded
     } else {

@@ -1,23 +1,23 @@
 //! Takes snapshots into temporary files: for dump.rdb, for the base of the append log, and for replicas of Redis. Those can
 //! also get one through a [`Pipe`].
 //!
-//! The calling thread copies slot after slot while commands run; a command that is about to change a key that is not in the
+//! Workers copy slot after slot while commands run ([`Copier`]); a command that is about to change a key that is not in the
 //! file yet encodes it first ([`Engine::begin_snapshot`]). Only the calling thread writes the file, and what waits for it is in
 //! the [`Sink`]. One snapshot is taken at a time.
 
+mod copier;
 mod sink;
 
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use nuthatch_budget::{ProcessState, Share};
 use nuthatch_config::Settings;
 use nuthatch_engine::internal::INDEXES_FIELD;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Engine, Outline, snapshot_bytes};
+use nuthatch_engine::{Engine, Outline};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -25,12 +25,14 @@ use nuthatch_storage::{ClockReading, HISTORY_FIELD, Position, SnapshotWriter, Te
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use self::copier::Copier;
 use self::sink::Sink;
 use super::pipe::Pipe;
 use super::stream_position;
 use crate::effects::feed::backlog;
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
 use crate::sys::memory::BUDGET;
+use crate::sys::workers::yield_to_requests;
 use crate::sys::{clock, headroom};
 
 /// About what a snapshot's thread, buffers and pipe take.
@@ -42,19 +44,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Files are synced in steps of about this size: one huge sync at the end would stall those of the append log.
 const SYNC_STEP: u64 = 32 << 20;
-const STEPS_PER_SIZE_CHECK: usize = 64;
-
-/// The kernel lets a waking IO thread wait milliseconds for a busy core, so the copying thread yields this often.
-const YIELD_EVERY: Duration = Duration::from_micros(150);
-
-/// Yields if that is `due`. It then works as long as it was away, so that a saturated core still gives it about half.
-fn yield_core(due: &mut Instant) {
-    let now = clock::monotonic();
-    if now >= *due {
-        std::thread::yield_now();
-        *due = now + 2 * now.elapsed() + YIELD_EVERY;
-    }
-}
+const STEPS_PER_SIZE_CHECK: usize = 16;
 
 /// What a snapshot holds, as decided at its moment.
 #[derive(Debug, Default)]
@@ -212,7 +202,7 @@ impl Snapshots {
                     synced = len;
                 }
             }
-            memory = memory.max(snapshot_bytes() + sink.spool.memory());
+            memory = memory.max(sink.memory());
             check()
         };
         finish(self.write(file, &directory, at_the_moment, sync)?).map(|taken| Taken { memory, ..taken })
@@ -240,9 +230,11 @@ impl Snapshots {
         mut pace: impl FnMut(&Sink) -> io::Result<()>,
     ) -> io::Result<SnapshotWriter<W>> {
         let _one = self.running.lock();
+        let workers = copier::workers();
         // After the other threads have stopped, none would evict.
         if !self.has_stopped.load(Ordering::Relaxed) {
-            wait_for_memory(WORKING_MEMORY);
+            let _promised = headroom::scope();
+            headroom::wait_for(WORKING_MEMORY.max(copier::working_memory(workers)));
         }
         let mut begun = None;
         let mut databases = Vec::new();
@@ -264,21 +256,22 @@ impl Snapshots {
             io::Result::Ok(())
         })?;
         let (sink, writer) = begun.ok_or_else(|| io::Error::other("another snapshot is being taken"))?;
-        let mut yield_at = clock::monotonic();
-        let mut step = || {
-            yield_core(&mut yield_at);
+        let step = || {
+            let held = sink.memory();
+            let mut progress = self.progress.lock();
+            progress.peak_memory = progress.peak_memory.max(held);
+            drop(progress);
+            yield_to_requests();
             self.still_wanted().and_then(|()| pace(&sink))
+        };
+        let count_saved = |slot| {
+            let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();
+            let mut progress = self.progress.lock();
+            progress.saved = progress.keys.min(progress.saved + keys);
         };
         let written = sink.with_drainer(&self.engine, || {
             let mut writer = writer?;
-            for slot in Slot::all() {
-                self.engine.copy_slot_paced(slot, || sink.write_to(&mut writer, &mut step))?;
-                let keys: usize = databases.iter().map(|&db| self.engine.count_keys_in_slot(db, slot)).sum();
-                let held = snapshot_bytes() + sink.spool.memory();
-                let mut progress = self.progress.lock();
-                progress.saved = progress.keys.min(progress.saved + keys);
-                progress.peak_memory = progress.peak_memory.max(held);
-            }
+            Copier::new(&self.engine, &sink, &count_saved).run(workers, &mut writer, step)?;
             Ok(writer)
         });
         self.engine.end_snapshot();

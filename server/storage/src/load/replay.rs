@@ -2,20 +2,18 @@
 //!
 //! Records apply as strictly as on a replica: one that does not fit the data is reported as damage.
 
-use std::path::Path;
+use std::io::{Read, Seek};
+use std::ops::Range;
 
 use nuthatch_engine::internal::record::{Group, LIBRARY_SLOT, Record};
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Divergence, Unapplied};
 
-use super::workers::{self, Workers};
+use super::rounds::{self, TASK_LEN, Task};
 use super::{Loader, set_definitions};
-use crate::Position;
 use crate::error::Problem;
 use crate::frame::FrameReader;
-
-/// How many bytes of records a worker gets at once.
-const PARTITION_LEN: usize = 128 * 1024;
+use crate::{Position, Workers};
 
 /// A longer record is applied where it was read, so that no copies of it queue up.
 const QUEUED_RECORD_MAX: usize = 512 * 1024;
@@ -27,7 +25,7 @@ const RECORDS_PER_STEP: usize = 32;
 const SLOTS_PER_RUN: usize = 256;
 
 /// The records for one worker.
-#[derive(Default, Clone)]
+#[derive(Default)]
 struct Partition {
     records: Vec<u8>,
     /// For error messages: where in `records` each frame starts, and its offset in the file.
@@ -37,11 +35,25 @@ struct Partition {
     steps: Vec<usize>,
 }
 
+impl Task for Partition {
+    fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+}
+
 impl Partition {
+    fn clear(&mut self) {
+        self.records.clear();
+        self.frames.clear();
+        self.count = 0;
+        self.steps.clear();
+    }
+
     fn push(&mut self, record: &[u8], frame_at: u64) {
         if self.frames.last().is_none_or(|(_, at)| *at != frame_at) {
             self.frames.push((self.records.len(), frame_at));
         }
+        self.records.reserve_exact(TASK_LEN - self.records.len());
         self.records.extend_from_slice(record);
         self.count += 1;
         if self.count.is_multiple_of(RECORDS_PER_STEP) {
@@ -63,14 +75,15 @@ impl Partition {
     }
 }
 
+/// Adds records to a round, and returns how many bytes of them must wait for a later one. `is_idle` says that no round is running.
 fn partition(
     mut records: &[u8],
     frame_at: u64,
     partitions: &mut [Partition],
     libraries: &mut Libraries,
     loader: &Loader<'_>,
-    workers: &Workers<Partition>,
-) -> Result<(), Problem> {
+    is_idle: bool,
+) -> Result<usize, Problem> {
     while !records.is_empty() {
         let record = Record::slot_of(records).map_err(|error| Problem::damaged(frame_at, error))?;
         let (slot, len) = record.ok_or_else(|| Problem::damaged(frame_at, "incomplete record"))?;
@@ -96,35 +109,50 @@ fn partition(
             continue;
         }
         let worker = slot.index() / SLOTS_PER_RUN % partitions.len();
-        let partition = &mut partitions[worker];
-        if !partition.records.is_empty() && partition.records.len() + len > PARTITION_LEN {
-            workers.send_to(worker, std::mem::take(partition))?;
-        }
         if len > QUEUED_RECORD_MAX {
-            workers.wait_for(worker)?;
+            // Earlier records of other slots come first too: they may free the memory that this one needs.
+            if !is_idle || !partitions.iter().all(Partition::is_empty) {
+                break;
+            }
             loader.apply(&records[..len], |_| frame_at)?;
+        } else if partitions[worker].records.len() + len > TASK_LEN {
+            break;
         } else {
-            partition.push(&records[..len], frame_at);
+            partitions[worker].push(&records[..len], frame_at);
         }
         records = &records[len..];
     }
-    Ok(())
+    Ok(records.len())
 }
 
 impl Loader<'_> {
     /// Applies the records behind `position` and advances it. All frames before a torn tail are applied.
     pub(super) fn replay(
         &self,
-        path: &Path,
-        number: u32,
+        workers: &Workers,
+        mut reader: FrameReader<impl Read + Seek>,
         base_offset: u64,
         position: &mut Position,
         libraries: &mut Libraries,
         replayed: &mut impl FnMut(u64, &[u8]),
     ) -> Result<(), Problem> {
-        let mut reader = FrameReader::new(self.progress.open(path)?, number)?;
-        let mut read = |partitions: &mut [Partition], workers: &Workers<Partition>| {
-            while let Some(frame) = reader.next_frame()? {
+        // The last frame, and the part of its records that no round has yet.
+        let mut frame_at = 0;
+        let mut rest = 0..0;
+        // `replayed` sees a frame only after all its records have been parsed.
+        let mut unreported: Option<(u64, Range<usize>)> = None;
+        let read = |partitions: &mut [Partition], is_idle| {
+            loop {
+                let records = &reader.payload()[rest.clone()];
+                rest.start = rest.end - partition(records, frame_at, partitions, libraries, self, is_idle)?;
+                if !rest.is_empty() {
+                    return Ok(true);
+                }
+                if let Some((offset, records)) = unreported.take() {
+                    replayed(offset, &reader.payload()[records]);
+                }
+                rest = 0..0;
+                let Some(frame) = reader.next_frame()? else { return Ok(false) };
                 // A segment starts a moment before its base is taken, so the base includes the first few records.
                 let overlap = position.offset.checked_sub(frame.start);
                 let overlap = overlap.filter(|&overlap| overlap == 0 || position.offset == base_offset);
@@ -132,25 +160,17 @@ impl Loader<'_> {
                     overlap.ok_or_else(|| Problem::damaged(frame.at, "earlier records are missing"))?;
                 let records = usize::try_from(overlap).ok().and_then(|overlap| frame.records.get(overlap..));
                 let Some(records) = records else { continue };
-                partition(records, frame.at, partitions, libraries, self, workers)?;
-                replayed(position.offset, records);
+                frame_at = frame.at;
+                rest = frame.records.len() - records.len()..frame.records.len();
+                unreported = Some((position.offset, rest.clone()));
                 position.offset += records.len() as u64;
                 position.complete = frame.complete;
                 if !frame.label.is_empty() {
                     position.label = frame.label.to_vec();
                 }
             }
-            Ok(())
         };
-        let apply = |partition: Partition| partition.apply(self);
-        workers::run(self.threads, apply, |workers| {
-            let mut partitions = vec![Partition::default(); self.threads.max(1)];
-            let outcome = read(&mut partitions, workers);
-            for (worker, partition) in partitions.into_iter().enumerate() {
-                workers.send_to(worker, partition)?;
-            }
-            outcome
-        })
+        rounds::run(workers, self.threads, read, |partition| partition.apply(self), Partition::clear)
     }
 
     /// `frame_at` gives the offset of the frame that has a byte of `records`.

@@ -3,9 +3,8 @@
 //! An RDB file without a position has no blocks; the engine's sequential reader loads those.
 
 use std::io::{self, Read};
-use std::ops::Range;
 
-use crc::{CRC_64_REDIS, Crc, Digest, Table};
+use nuthatch_engine::internal::Crc64;
 use nuthatch_engine::libraries::Libraries;
 
 use super::{
@@ -13,8 +12,6 @@ use super::{
 };
 use crate::Position;
 use crate::error::Problem;
-
-static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 const MAGIC_LEN: u64 = 9;
 const FUNCTION: u8 = 0xF5;
@@ -49,6 +46,28 @@ pub struct Block {
     pub keys: Vec<u8>,
 }
 
+/// What precedes the keys of a [`Block`].
+pub(crate) struct BlockHeader {
+    pub(crate) at: u64,
+    pub(crate) db: usize,
+    pub(crate) hidden: bool,
+    /// The offset of the keys.
+    pub(crate) start: u64,
+    pub(crate) len: u64,
+    checksum: u64,
+}
+
+impl BlockHeader {
+    /// Checks the CRC-32 of the keys.
+    pub(crate) fn verify(&self, checksum: u32) -> Result<(), Problem> {
+        if u64::from(checksum) == self.checksum {
+            Ok(())
+        } else {
+            Err(Problem::damaged(self.at, "checksum mismatch"))
+        }
+    }
+}
+
 enum Item {
     Field { name: Vec<u8>, value: String },
     Library,
@@ -59,7 +78,8 @@ enum Item {
 /// Reads a snapshot: first [`Self::origin`], then the blocks.
 pub struct SnapshotReader<R> {
     input: R,
-    checksum: Digest<'static, u64, Table<16>>,
+    /// Of the bytes since [`Self::take_checksum`].
+    checksum: Crc64,
     at: u64,
     db: usize,
     libraries: Libraries,
@@ -68,7 +88,7 @@ pub struct SnapshotReader<R> {
 impl<R: Read> SnapshotReader<R> {
     /// `input` is at the start of the file, and should be buffered.
     pub fn new(input: R) -> Self {
-        Self { input, checksum: CRC64.digest(), at: 0, db: 0, libraries: Libraries::default() }
+        Self { input, checksum: Crc64::default(), at: 0, db: 0, libraries: Libraries::default() }
     }
 
     /// The function libraries, which precede the first block.
@@ -96,14 +116,16 @@ impl<R: Read> SnapshotReader<R> {
 
     /// The next block, or `None` after the checksum of the whole file has been verified.
     pub fn next_block(&mut self) -> Result<Option<Block>, Problem> {
-        Ok(self.next_block_within(u64::MAX)?.map(|(block, _)| block))
+        let Some(header) = self.next_header()? else {
+            return self.verify_file(Crc64::default()).map(|()| None);
+        };
+        let keys = self.bytes(header.len)?;
+        header.verify(crc32fast::hash(&keys))?;
+        Ok(Some(Block { at: header.at, db: header.db, hidden: header.hidden, keys }))
     }
 
-    /// The same, with where its keys are in the file. If they exceed `held_max` bytes, they are verified but left out.
-    pub(crate) fn next_block_within(
-        &mut self,
-        held_max: u64,
-    ) -> Result<Option<(Block, Range<u64>)>, Problem> {
+    /// Reads up to the keys of the next block. `None` if only the file's checksum is left.
+    pub(crate) fn next_header(&mut self) -> Result<Option<BlockHeader>, Problem> {
         let (at, item) = loop {
             let (at, item) = (self.at, self.item()?);
             let Item::Library = item else { break (at, item) };
@@ -111,7 +133,7 @@ impl<R: Read> SnapshotReader<R> {
             self.libraries.add(&code).map_err(|error| Problem::damaged(at, error))?;
         };
         let numbers: Option<Vec<u64>> = match item {
-            Item::End => return self.verify().map(|()| None),
+            Item::End => return Ok(None),
             Item::Field { name, value } if name == BLOCK_FIELD => {
                 value.splitn(3, ' ').map(|word| word.parse().ok()).collect()
             }
@@ -123,22 +145,42 @@ impl<R: Read> SnapshotReader<R> {
         if hidden == 1 {
             self.bytes(field_prefix(HIDDEN_FIELD, len).len() as u64)?;
         }
-        let start = self.at;
-        let keys = self.bytes(if len <= held_max { len } else { 0 })?;
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(&keys);
-        while self.at - start < len {
-            hasher.update(&self.bytes(VERIFIED_AT_ONCE.min(len - (self.at - start)))?);
-        }
-        if u64::from(hasher.finalize()) != checksum {
-            return Err(Problem::damaged(at, "checksum mismatch"));
-        }
-        Ok(Some((Block { at, db: self.db, hidden: hidden == 1, keys }, start..self.at)))
+        Ok(Some(BlockHeader { at, db: self.db, hidden: hidden == 1, start: self.at, len, checksum }))
     }
 
-    fn verify(&mut self) -> Result<(), Problem> {
-        let (at, expected) = (self.at, self.checksum.clone().finalize());
-        if self.bytes(8)? == expected.to_le_bytes() {
+    /// Verifies a block's keys without keeping them.
+    pub(crate) fn skip_keys(&mut self, header: &BlockHeader) -> Result<(), Problem> {
+        let mut hasher = crc32fast::Hasher::new();
+        while self.at - header.start < header.len {
+            hasher.update(&self.bytes(VERIFIED_AT_ONCE.min(header.len - (self.at - header.start)))?);
+        }
+        header.verify(hasher.finalize())
+    }
+
+    /// Leaves it to the caller to add what has been read to the file's checksum.
+    pub(crate) fn take_checksum(&mut self) -> Crc64 {
+        std::mem::take(&mut self.checksum)
+    }
+
+    /// Reads bytes without adding them to any checksum.
+    pub(crate) fn read_unverified(&mut self, out: &mut [u8]) -> Result<(), Problem> {
+        match self.input.read_exact(out) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(self.cut_off()),
+            result => result?,
+        }
+        self.at += out.len() as u64;
+        Ok(())
+    }
+
+    fn cut_off(&self) -> Problem {
+        Problem::damaged(self.at, "the file is cut off")
+    }
+
+    /// Reads the file's checksum. `taken` covers the bytes that were left to the caller.
+    pub(crate) fn verify_file(&mut self, mut taken: Crc64) -> Result<(), Problem> {
+        let at = self.at;
+        taken.combine(self.checksum);
+        if self.bytes(8)? == taken.value().to_le_bytes() {
             Ok(())
         } else {
             Err(Problem::damaged(at, "the checksum of the whole file does not match"))
@@ -195,7 +237,7 @@ impl<R: Read> SnapshotReader<R> {
         let mut bytes =
             Vec::with_capacity(usize::try_from(len).map_err(io::Error::other)?.min(2 * BLOCK_LEN));
         if (self.input.by_ref().take(len).read_to_end(&mut bytes)? as u64) < len {
-            return Err(Problem::damaged(self.at, "the file is cut off"));
+            return Err(self.cut_off());
         }
         self.checksum.update(&bytes);
         self.at += len;

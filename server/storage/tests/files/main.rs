@@ -217,6 +217,85 @@ fn every_flipped_bit_and_truncation_of_a_snapshot_is_detected() {
     }
 }
 
+/// A snapshot that takes several rounds to load, with one key in each block. One block is too long to be held.
+fn long_snapshot(blocks: u8) -> Vec<u8> {
+    let mut writer =
+        SnapshotWriter::new(Vec::new(), &Outline::default(), &[], Some(&Position::default())).unwrap();
+    for name in 0..blocks {
+        let len: u32 = if name == 4 { 2_200_000 } else { 270_000 };
+        let key = [&[0, 1, name, 0x80][..], &len.to_be_bytes(), &vec![name; len as usize]].concat();
+        writer.put(usize::from(name % 2), &key, false).unwrap();
+    }
+    writer.finish().unwrap().0
+}
+
+#[test]
+fn the_earliest_damage_of_a_snapshot_is_named() {
+    let load = |file: &[u8]| {
+        let store = Store::off();
+        fs::write(store.dir(), file).unwrap();
+        match store.loader().snapshot(&store.dir(), true).map_err(|error| error.problem) {
+            Ok((_, loaded)) => Ok(loaded.keys),
+            Err(Problem::Damaged { offset, .. }) => Err(offset),
+            Err(problem) => panic!("{problem}"),
+        }
+    };
+    let mut file = long_snapshot(20);
+    assert_eq!(load(&file), Ok(20));
+    let mut reader = SnapshotReader::new(&file[..]);
+    reader.origin().unwrap();
+    let offsets = Vec::from_iter(std::iter::from_fn(|| reader.next_block().unwrap()).map(|block| block.at));
+    // Only the file's checksum covers the number of a block's database.
+    file[offsets[9] as usize + 1] ^= 1;
+    assert_eq!(load(&file), Err(file.len() as u64 - 8));
+    file.truncate(file.len() - 100);
+    assert!(load(&file).is_err_and(|offset| offset > offsets[19]));
+    for block in [18, 12, 7, 4, 2] {
+        file[offsets[block] as usize + 1000] ^= 1;
+        assert_eq!(load(&file), Err(offsets[block]));
+    }
+}
+
+#[test]
+fn a_frame_of_many_rounds_is_replayed_in_order() {
+    let store = Store::logging();
+    for (number, len) in [9, 300_000, 300_000, 300_000, 600_000, 9].into_iter().enumerate() {
+        for key in &KEYS[..2] {
+            store.run(&format!("RPUSH {key} {}", number.to_string().repeat(len)));
+        }
+    }
+    store.log.try_write();
+    assert_eq!(store.restarted().digests(), store.digests());
+}
+
+#[test]
+fn the_earliest_record_that_does_not_apply_is_named() {
+    for first in 0..KEYS.len() {
+        let store = Store::off();
+        for key in KEYS {
+            store.run(&format!("RPUSH {key} x y"));
+        }
+        store.log.enable();
+        // The base lacks the lists.
+        let mut calls = 0;
+        let lose_keys = || {
+            calls += 1;
+            if calls == 2 {
+                store.engine.end_snapshot();
+            }
+        };
+        store.rewrite(lose_keys).unwrap();
+        store.log.try_write();
+        let expected = fs::metadata(store.dir().join("nuthatch-1.log")).unwrap().len();
+        for key in KEYS.iter().cycle().skip(first).take(KEYS.len()) {
+            store.run(&format!("LPOP {key}"));
+            store.log.try_write();
+        }
+        let problem = Store::open(&store.dir()).err().unwrap().problem;
+        assert!(matches!(problem, Problem::Damaged { offset, .. } if offset == expected), "{problem}");
+    }
+}
+
 #[test]
 fn hidden_keys_are_only_loaded_into_an_exact_copy() {
     let mut writer =

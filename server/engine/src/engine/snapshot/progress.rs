@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use nuthatch_proto::ids::Timestamp;
+use smallvec::SmallVec;
 
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
-use crate::base::work;
+use crate::base::{prefetch, work};
 use crate::format::rdb::parts::Output;
 use crate::format::rdb::sliced::{Change, Sliced};
 use crate::format::rdb::{Version, file};
@@ -68,6 +69,13 @@ impl Piece {
             Self::End { rest, .. } => rest.as_deref().map_or(0, Sliced::len),
         }
     }
+}
+
+/// What a scan does at a large value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AtLarge {
+    Save,
+    Stop,
 }
 
 /// A locked slot, and where its keys go.
@@ -146,6 +154,11 @@ impl Progress {
         }
     }
 
+    /// Appends about so many bytes of small keys. Returns whether a large value is next, which needs [`Self::advance`].
+    pub(super) fn append_small(&mut self, source: &Source<'_>, bytes: usize, keys: &mut Vec<u8>) -> bool {
+        !self.large.is_empty() || self.scan_into(source, bytes.min(source.slice), AtLarge::Stop, keys)
+    }
+
     fn is_unsaved(&self, source: &Source<'_>, key: &[u8]) -> bool {
         !self.is_scanned && Table::point(source.hash.of(key)) >= self.cursor && !self.early.contains(key)
     }
@@ -204,23 +217,60 @@ impl Progress {
     }
 
     fn scan(&mut self, source: &Source<'_>, bytes: usize) {
-        let (begin, mut keys) = (self.cursor, Vec::new());
-        for _ in 0..BUCKETS {
-            if self.is_scanned || keys.len() >= bytes {
-                break;
-            }
-            self.cursor = source.slot.scan(self.cursor, |entry| {
-                // A table that was laid out anew may show keys again.
-                let is_repeated = begin > 0 && Table::point(source.hash.of(entry.key())) < begin;
-                if !is_repeated && (self.early.is_empty() || !self.early.contains(entry.key())) {
-                    self.save(source, entry, &mut keys);
-                }
-            });
-            self.is_scanned = self.cursor == 0;
-        }
+        let mut keys = Vec::new();
+        self.scan_into(source, bytes, AtLarge::Save, &mut keys);
         if !keys.is_empty() {
             (source.out)(Piece::keys(keys));
         }
+    }
+
+    /// Exceeds `bytes` by about a slice at most. Returns whether it has stopped at a large value.
+    fn scan_into(
+        &mut self,
+        source: &Source<'_>,
+        bytes: usize,
+        at_large: AtLarge,
+        keys: &mut Vec<u8>,
+    ) -> bool {
+        let begin = self.cursor;
+        let full = keys.len() + bytes;
+        let point = |entry: &Entry| Table::point(source.hash.of(entry.key()));
+        for _ in 0..BUCKETS {
+            if self.is_scanned || keys.len() >= full {
+                break;
+            }
+            let mut bucket = SmallVec::<[&Entry; 32]>::new();
+            let next = source.slot.scan(self.cursor, |entry| {
+                prefetch::line(entry.address());
+                bucket.push(entry);
+            });
+            // The first bucket may have keys below the cursor.
+            let may_repeat = begin > 0 && self.cursor == begin;
+            bucket
+                .retain(|entry| !((may_repeat && point(entry) < begin) || self.early.contains(entry.key())));
+            if bucket.iter().map(|entry| entry.plain_bytes()).sum::<usize>() <= source.slice {
+                for entry in bucket {
+                    self.save(source, entry, keys);
+                }
+            } else {
+                // The cursor can rest between any two points.
+                bucket.sort_by_cached_key(|entry| point(entry));
+                for entries in bucket.chunk_by(|entry, next| point(entry) == point(next)) {
+                    let must_stop = at_large == AtLarge::Stop
+                        && entries.iter().any(|entry| entry.plain_bytes() > source.slice);
+                    if must_stop || keys.len() >= full {
+                        self.cursor = point(entries[0]);
+                        return must_stop;
+                    }
+                    for entry in entries {
+                        self.save(source, entry, keys);
+                    }
+                }
+            }
+            self.cursor = next;
+            self.is_scanned = next == 0;
+        }
+        false
     }
 
     fn save(&mut self, source: &Source<'_>, entry: &Entry, keys: &mut Vec<u8>) {

@@ -1,5 +1,6 @@
 //! A snapshot holds what there was at its moment, whatever happens between its slices. Slices are tiny here.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -7,7 +8,7 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
-use super::{PartSink, SnapshotSink};
+use super::{PartSink, SLICE, SnapshotSink, Unsaved};
 use crate::Engine;
 use crate::Rng;
 use crate::SlotDigest;
@@ -36,6 +37,14 @@ impl Pieces {
         let pieces = Arc::<Self>::default();
         assert!(engine.begin_snapshot(|_| true, |_| pieces.clone()).is_some());
         pieces
+    }
+
+    /// One step of a worker.
+    fn copy_small_keys(&self, engine: &Engine, tag: &str) -> Unsaved {
+        let mut keys = BTreeMap::new();
+        let unsaved = engine.copy_small_keys(Slot::of_key(tag.as_bytes()), SLICE, &mut keys);
+        self.0.lock().extend(keys);
+        unsaved
     }
 
     /// The digests of what the rest of the snapshot makes of the pieces, once they are loaded.
@@ -102,7 +111,12 @@ fn check(seed: u64, rounds: usize, mut change: impl FnMut(&mut Pair, &mut Rng, b
         change(&mut pair, &mut rng, true);
         follow(&pair, &mut replica, &mut applied);
         let (db, tag) = (rng.below(2) * rng.below(DATABASES), TAGS[rng.below(2) * rng.below(TAGS.len())]);
-        [&pair.primary, &replica].iter().for_each(|node| _ = slice(&node.engine, db, tag));
+        for (pieces, node) in pieces.iter().zip([&pair.primary, &replica]) {
+            if seed % 2 == 1 {
+                pieces.copy_small_keys(&node.engine, tag);
+            }
+            slice(&node.engine, db, tag);
+        }
         if rng.below(4) == 0 {
             pair.primary.engine.drain_snapshot();
         }
@@ -299,6 +313,30 @@ fn keys_that_are_swapped_behind_the_copier_are_saved() {
     };
     assert_eq!(engine.copy_slot_paced(slot, swap_once), Ok(()));
     assert!(!slice(engine, 0, "a"));
+}
+
+#[test]
+fn workers_take_short_slices_and_leave_large_values() {
+    let (mut pair, _) = nodes(Swarm::new(0));
+    for number in 0..300 {
+        pair.db = number % 2;
+        let len = if number % 25 == 0 { 4 * SLICE } else { SLICE / 2 };
+        run(&mut pair, &format!("SET {{a}}{number} {}", "v".repeat(len)));
+    }
+    let engine = &pair.primary.engine;
+    let pieces = Pieces::begin(engine);
+    loop {
+        let before = pieces.0.lock().len();
+        let unsaved = pieces.copy_small_keys(engine, "a");
+        assert!(pieces.0.lock()[before..].iter().map(|(_, keys)| keys.len()).sum::<usize>() <= 2 * SLICE);
+        match unsaved {
+            Unsaved::Nothing => break,
+            Unsaved::Keys => {}
+            Unsaved::LargeValue(db) => engine.copy_slice_to_sink(db, Slot::of_key(b"a")),
+        }
+    }
+    engine.end_snapshot();
+    assert_eq!(pieces.finish(engine), pair.primary.digests());
 }
 
 /// Stores more keys than one step may visit.

@@ -11,13 +11,13 @@ mod load;
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use crc::{Digest, Table};
 use nuthatch_proto::ids::Timestamp;
 
 use self::load::{Streamed, Tape};
+use super::checksum::Crc64;
 use super::parts::{HEAD, Output};
 use super::read::{Admit, Input, Read, Reader};
-use super::{CRC64, Value, Version, save};
+use super::{Value, Version, save};
 use crate::base::time_shift::TimeShift;
 use crate::format::libraries::Libraries;
 use crate::store::entry::Entry;
@@ -206,7 +206,7 @@ fn key<'a>(reader: &mut impl Input<'a>, limits: &Limits) -> Read<Key<'a>> {
 /// Writes a file. What was written is a file only after [`Self::finish`].
 pub struct RdbWriter<W> {
     out: W,
-    checksum: Digest<'static, u64, Table<16>>,
+    checksum: Crc64,
     db: Option<usize>,
     written: u64,
 }
@@ -235,7 +235,7 @@ impl<W: Write> RdbWriter<W> {
     }
 
     fn with_magic(out: W, magic: String, outline: &Outline, words: &[(&str, &str)]) -> io::Result<Self> {
-        let mut writer = Self { out, checksum: CRC64.digest(), db: None, written: 0 };
+        let mut writer = Self { out, checksum: Crc64::default(), db: None, written: 0 };
         let mut head = magic.into_bytes();
         for (name, text) in words {
             head.push(opcode::AUX);
@@ -266,6 +266,15 @@ impl<W: Write> RdbWriter<W> {
         self.write(keys)
     }
 
+    /// The same for keys whose checksum another thread has computed.
+    #[doc(hidden)]
+    pub fn put_checksummed(&mut self, db: usize, keys: &[u8], checksum: Crc64) -> io::Result<()> {
+        self.put(db, &[])?;
+        self.checksum.combine(checksum);
+        self.written += keys.len() as u64;
+        self.out.write_all(keys)
+    }
+
     /// Adds function libraries.
     pub fn put_libraries(&mut self, libraries: &Libraries) -> io::Result<()> {
         self.write(&libraries.to_rdb())
@@ -274,7 +283,7 @@ impl<W: Write> RdbWriter<W> {
     /// Ends the file; where it was written to, and how long it is.
     pub fn finish(mut self) -> io::Result<(W, u64)> {
         self.write(&[opcode::END])?;
-        let checksum = self.checksum.finalize();
+        let checksum = self.checksum.value();
         self.out.write_all(&checksum.to_le_bytes())?;
         self.out.flush()?;
         Ok((self.out, self.written + 8))

@@ -11,14 +11,15 @@ use std::thread::{self, Thread};
 
 use nuthatch_budget::Share;
 use nuthatch_engine::internal::{PartSink, SnapshotBacklog};
-use nuthatch_engine::{Engine, SnapshotSink, TimeShift};
+use nuthatch_engine::{Engine, SnapshotSink, TimeShift, snapshot_bytes};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{SnapshotWriter, Spool};
 use parking_lot::Mutex;
 
-use super::{Contents, yield_core};
+use super::Contents;
 use crate::sys::memory::{BUDGET, Exempt};
-use crate::sys::{clock, headroom, slabs};
+use crate::sys::workers::yield_to_requests;
+use crate::sys::{headroom, slabs};
 
 /// The most that the spool holds in memory.
 pub(super) fn spooled_max() -> usize {
@@ -35,7 +36,9 @@ const DRAIN_FROM: usize = 512 * 1024;
 
 pub(super) struct Sink {
     pub(super) contents: Arc<Contents>,
-    pub(super) spool: Spool,
+    spool: Spool,
+    /// The memory of the workers' batches.
+    pub(super) batched: AtomicUsize,
     /// For the spool's memory.
     exempt: Mutex<Exempt>,
     /// The same number, for threads that must not wait for the spool's lock.
@@ -54,12 +57,18 @@ impl Sink {
         Self {
             contents,
             spool: Spool::new(directory.to_owned(), spooled_max()),
+            batched: AtomicUsize::new(0),
             spooled,
             drainer: Mutex::new(None),
             exempt: Mutex::new(Exempt::new(0)),
             lacks_memory: AtomicBool::new(false),
             failure: OnceLock::new(),
         }
+    }
+
+    /// About how much memory the whole snapshot holds.
+    pub(super) fn memory(&self) -> usize {
+        snapshot_bytes() + self.spool.memory() + self.batched.load(Ordering::Relaxed)
     }
 
     /// Runs `write` while a second thread drains the engine's backlog.
@@ -90,10 +99,9 @@ impl Sink {
     }
 
     fn drain(&self, engine: &Engine) {
-        let mut yield_at = clock::monotonic();
         while self.drainer.lock().is_some() {
             if engine.drain_snapshot() {
-                yield_core(&mut yield_at);
+                yield_to_requests();
             } else {
                 slabs::flush_cache();
                 thread::park();

@@ -3,9 +3,10 @@
 use std::io::{self, Read, Write};
 
 use super::{RdbKey, RdbReader};
+use crate::format::rdb::checksum::Crc64;
 use crate::format::rdb::file::INDEXES_FIELD;
 use crate::format::rdb::file::{RdbWriter, history, opcode};
-use crate::format::rdb::{CRC64, save};
+use crate::format::rdb::save;
 
 /// The header fields that stay true when only some keys are copied.
 const KEPT_FIELDS: [&str; 5] = ["redis-ver", "valkey-ver", "redis-bits", "ctime", INDEXES_FIELD];
@@ -25,7 +26,7 @@ impl<W: Write> RdbWriter<W> {
             save::string(&mut head, name.as_bytes());
             save::string(&mut head, value);
         }
-        let mut writer = Self { out, checksum: CRC64.digest(), db: None, written: 0 };
+        let mut writer = Self { out, checksum: Crc64::default(), db: None, written: 0 };
         writer.write(&head)?;
         Ok(writer)
     }
