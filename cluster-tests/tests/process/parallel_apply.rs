@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_node::failpoints::ALWAYS_PARALLEL;
 
 use crate::proxy::{run, run_all};
 use crate::{SERVER, blank, join, single_layout};
@@ -11,6 +12,15 @@ use crate::{SERVER, blank, join, single_layout};
 const OPTIONS: [&str; 6] =
     ["--io-threads", "4", "--enable-debug-command", "yes", "--cluster-failover-timeout", "3000"];
 const COUNTERS: usize = 32;
+
+/// The second node uses its workers however small the machine's speed makes the batches.
+fn start<const N: usize>() -> [Server; N] {
+    let mut nodes: [Server; N] = single_layout::start(&OPTIONS);
+    nodes[1].restart_with(ALWAYS_PARALLEL, "1");
+    eventually("the replica is back", || nodes[1].is_linked());
+    nodes[0].await_in_sync(&nodes[1]);
+    nodes
+}
 
 /// Increments the counters in their order, and `left` and `right` in a transaction after each pass.
 fn write_passes(writer: &mut Connection) -> bool {
@@ -49,7 +59,7 @@ fn under_load(mut writer: Connection, write: impl Fn(&mut Connection) -> bool + 
 
 #[test]
 fn readers_snapshots_and_a_promotion_see_a_prefix_with_whole_transactions() {
-    let [mut primary, replica, other] = single_layout::start(&OPTIONS);
+    let [mut primary, replica, other] = start();
     let mut writer = primary.connect();
     assert!(write_passes(&mut writer));
     eventually("the replica has all keys", || replica.answers("GET right", "100"));
@@ -78,7 +88,7 @@ fn readers_snapshots_and_a_promotion_see_a_prefix_with_whole_transactions() {
 
 #[test]
 fn keyspace_events_keep_the_order_of_the_log() {
-    let [primary, replica] = single_layout::start(&OPTIONS);
+    let [primary, replica] = start();
     replica.ok("CONFIG SET notify-keyspace-events E$");
     let mut subscriber = replica.connect();
     run_all(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
