@@ -308,8 +308,8 @@ impl Job<'_> {
         while !walk.is_done() && (self.has_quota(share) || self.makes_up(share, walk)) {
             yield_to_requests();
             if out.capacity() == 0 && !walk.is_copied() {
-                // A buffer that grows would be copied under the slot's lock.
-                out.reserve_exact((self.quota.paced + 2 * SHARE_MIN) as usize);
+                // The last piece exceeds the quota, and a buffer that grows is copied under the slot's lock.
+                out.reserve_exact((self.quota.paced + SHARE_MIN + SHARE_MIN / 8) as usize);
             }
             let makes_up = self.makes_up(share, walk);
             let Some(step) = walk.step(self.engine, self.log, seat, out)? else { break };
