@@ -203,6 +203,8 @@ impl EffectLog {
         let subscriber = self.active_subscriber();
         let (mut at, mut count) = (0, 0);
         let (mut has_flush, mut added) = (false, 0);
+        // Short records are copied in runs, which is several times faster. The pending run is `copied..added`.
+        let mut copied = 0;
         // They were checked when they were applied. To read one again may take milliseconds, for which writers would wait.
         while let Ok(Some((slot, taken))) = Record::slot_of(&records[at..]) {
             has_flush |= Record::is_flush(&records[at..at + taken]);
@@ -212,25 +214,32 @@ impl EffectLog {
                 self.has_receipts.store(true, Ordering::Relaxed);
             }
             let end = added.max(at + group.map_or(taken, Group::encoded_len));
-            match &records[std::mem::replace(&mut added, end)..end] {
-                [] => {}
-                long if long.len() >= LONG => {
-                    let (kept, memory) = match subscriber {
-                        // The subscriber gets these records in one piece, so nothing may come between them.
-                        Some(_) => keep(long),
-                        // What clients append meanwhile is about other slots.
-                        None => MutexGuard::unlocked(&mut ring, || keep(long)),
-                    };
-                    ring.add_long(kept, memory);
-                }
-                short => ring.add(short),
+            if copied < added && end > added && end - copied > ring.free_in_chunk() {
+                ring.add(&records[copied..added]);
+                copied = added;
             }
+            if end - added >= LONG {
+                let long = &records[added..end];
+                let (kept, memory) = match subscriber {
+                    // The subscriber gets these records in one piece, so nothing may come between them.
+                    Some(_) => keep(long),
+                    // What clients append meanwhile is about other slots.
+                    None => MutexGuard::unlocked(&mut ring, || keep(long)),
+                };
+                ring.add_long(kept, memory);
+                copied = end;
+            }
+            added = end;
+            let offset = ring.end + (added - copied) as u64;
             (at, count) = (at + taken, count + u64::from(group.is_none()));
             match group.map(|group| group.note) {
-                None => self.slots[slot.index()].written.store(ring.end, Ordering::Relaxed),
+                None => self.slots[slot.index()].written.store(offset, Ordering::Relaxed),
                 Some([]) => {}
-                Some(note) => self.apply_note(note, ring.end),
+                Some(note) => self.apply_note(note, offset),
             }
+        }
+        if copied < added {
+            ring.add(&records[copied..added]);
         }
         self.received.fetch_add(count, Ordering::Relaxed);
         if at > 0

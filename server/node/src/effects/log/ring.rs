@@ -106,6 +106,11 @@ impl Ring {
         self.end.saturating_sub(bytes as u64 + self.longest.1 as u64)
     }
 
+    /// How many bytes [`Self::add`] can take without a new chunk.
+    pub(super) fn free_in_chunk(&self) -> usize {
+        (self.newest.capacity() - self.newest.len()).min(CHUNK)
+    }
+
     /// Puts records at the end, which stay together.
     pub(crate) fn add(&mut self, records: &[u8]) {
         if self.newest.len() + records.len() > self.newest.capacity() {
