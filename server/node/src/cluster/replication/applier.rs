@@ -15,7 +15,9 @@
 
 pub(super) mod parallel;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,10 +26,11 @@ use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats, Unapplied};
 use nuthatch_proto::ids::ReplicationOffset;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
-use self::parallel::{Sharing, apply_hidden, round_len};
+use self::parallel::{Sharing, apply_hidden};
 use super::driver::give_up;
 use crate::clients::pubsub::Pubsub;
 use crate::effects::Effects;
@@ -42,6 +45,9 @@ const RUN_AT_ONCE: usize = 1024;
 /// For how long the thread that replicates waits for clients.
 pub(super) const PATIENCE: Duration = Duration::from_millis(2);
 
+/// How long the last append of a series waits for the others. Pings wait behind it.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
+
 /// How much may wait and count as held. Then the primary hears no more than what is applied, and sends no more.
 const ROOM: usize = 16 * 1024 * 1024;
 
@@ -53,6 +59,8 @@ pub(super) struct Applier {
     target: Target,
     seat: Seat,
     queue: Arc<Queue>,
+    /// Records are queued, so that the next ones are read meanwhile.
+    is_pipelining: Cell<bool>,
 }
 
 /// Where it goes.
@@ -69,6 +77,8 @@ struct Queue {
     waiting: Mutex<Waiting>,
     /// Nothing waits any more.
     emptied: Condvar,
+    /// The same for the replication thread.
+    drained: Notify,
 }
 
 /// What waits, and the other thread with it.
@@ -90,13 +100,11 @@ impl Waiting {
     }
 }
 
-type StageReply = oneshot::Sender<Result<usize, Unapplied>>;
-
 enum Work {
     /// The primary's records, which have to fit.
     Follow(Bytes),
     /// Records for slots that nobody sees yet, and who is told whether they fit.
-    Stage(Bytes, StageReply),
+    Stage(Bytes, oneshot::Sender<Result<usize, Unapplied>>),
     /// A step of a resync, which does not enter the log.
     Resync(Box<dyn FnOnce(&Engine) + Send>),
 }
@@ -118,7 +126,7 @@ impl Applier {
             pubsub: Arc::clone(pubsub),
             sharing: Arc::default(),
         };
-        Self { target, seat: engine.seat(), queue: Arc::default() }
+        Self { target, seat: engine.seat(), queue: Arc::default(), is_pipelining: Cell::new(false) }
     }
 
     /// Applies records that begin there, now or behind those that wait. What does not fit ends the process.
@@ -136,8 +144,11 @@ impl Applier {
         }
         let last = ReplicationOffset(start.0 + records.len() as u64);
         // A wait for memory happens on the other thread, so that this one still answers the primary.
-        let is_immediate = !busy && !headroom::must_pause_applying() && records.len() <= AT_ONCE;
-        if is_immediate && self.target.follow_in_parallel(&records) {
+        let is_immediate = !busy
+            && !self.is_pipelining.get()
+            && !headroom::must_pause_applying()
+            && records.len() <= AT_ONCE;
+        if is_immediate && self.target.follow_in_parallel(slice::from_ref(&records)) {
             return;
         }
         if is_immediate
@@ -185,6 +196,19 @@ impl Applier {
             let (target, queue) = (self.target.clone(), Arc::clone(&self.queue));
             spawn_blocking(move || target.work_off(&queue));
         }
+    }
+
+    /// Precedes each append. One with more behind it needs no acknowledgement, so it can be queued. The last of such a series
+    /// gets a wait for the queue, so that the acknowledgement still means that clients can read the records.
+    pub(super) fn before_append(&self, has_more: bool) -> Option<impl Future<Output = ()> + use<>> {
+        let was_pipelining = self.is_pipelining.replace(has_more && parallel::has_workers());
+        let queue = (was_pipelining && !has_more).then(|| Arc::clone(&self.queue))?;
+        Some(async move {
+            let drained = queue.drained.notified();
+            if queue.waiting.lock().busy {
+                let _ = timeout(DRAIN_TIMEOUT, drained).await;
+            }
+        })
     }
 
     pub(super) fn set_has_readers(&self, has_readers: bool) {
@@ -273,42 +297,33 @@ impl Target {
                     let _turn = seat.turn();
                     step(&self.engine);
                 }
-                Work::Stage(records, told) if !starts_long(&records) => {
-                    self.stage_round(&staging_seat, queue.join_staged(records, told));
+                // Who does not want to know any more has seen to the slots.
+                Work::Stage(records, told) => {
+                    _ = told.send(self.stage(&staging_seat, &records));
                     workers::yield_to_requests();
                 }
-                // Who does not want to know any more has seen to the slots.
-                Work::Stage(records, told) => _ = told.send(self.stage(&staging_seat, &records)),
                 Work::Follow(records) => {
-                    if self.follow_in_parallel(&records) {
-                        continue;
-                    }
-                    let prepared = self.engine.prepare(&records);
-                    let _turn = seat.turn();
-                    match self.apply(&records, |cx| self.engine.apply_prepared(cx, prepared)) {
-                        Ok(applied) if applied == records.len() => {}
-                        Ok(_) => give_up(&self.effects, "the last record of a batch is incomplete"),
-                        Err(why) => astray(&self.effects, &why),
+                    let round = queue.join(records, self.follow_round_len());
+                    if round.len() == 1 || !self.follow_in_parallel(&round) {
+                        for records in round {
+                            self.follow(&seat, &records);
+                        }
                     }
                 }
             }
         }
     }
 
-    /// Stages several batches together. An error fails them all, because none of them is logged.
-    fn stage_round(&self, seat: &Seat, round: Vec<(Bytes, StageReply)>) {
-        let (batches, replies): (Vec<_>, Vec<_>) = round.into_iter().unzip();
-        let _staging = self.effects.log.staging.lock();
-        let _guard = seat.turn();
-        let lengths = apply_hidden(&self.engine, &self.effects, &batches);
-        for (index, reply) in replies.into_iter().enumerate() {
-            let applied = lengths.as_ref().map(|lengths| lengths[index]).map_err(|why| *why);
-            if let Ok(len) = applied
-                && self.effects.is_recorded()
-            {
-                self.effects.log.extend_shared(&batches[index].slice(..len));
-            }
-            let _ = reply.send(applied);
+    fn follow(&self, seat: &Seat, records: &Bytes) {
+        if self.follow_in_parallel(slice::from_ref(records)) {
+            return;
+        }
+        let prepared = self.engine.prepare(records);
+        let _turn = seat.turn();
+        match self.apply(records, |cx| self.engine.apply_prepared(cx, prepared)) {
+            Ok(applied) if applied == records.len() => {}
+            Ok(_) => give_up(&self.effects, "the last record of a batch is incomplete"),
+            Err(why) => astray(&self.effects, &why),
         }
     }
 
@@ -318,7 +333,10 @@ impl Target {
         let prepared = self.engine.prepare(records);
         let _apart = self.effects.log.staging.lock();
         let _turn = seat.turn();
-        let apply = |cx: &mut Context<'_>| self.engine.apply_prepared(cx, prepared);
+        let apply = |cx: &mut Context<'_>| match starts_long(records) {
+            true => self.engine.apply_prepared(cx, prepared),
+            false => apply_hidden(&self.engine, &self.effects, slice::from_ref(records)),
+        };
         if self.effects.is_recorded() {
             self.apply(records, apply)
         } else {
@@ -338,19 +356,18 @@ pub(super) fn stage(engine: &Engine, effects: &Effects, records: &[u8]) -> Resul
 }
 
 impl Queue {
-    /// A batch to stage, and those behind it that fit in one round.
-    fn join_staged(&self, first: Bytes, reply: StageReply) -> Vec<(Bytes, StageReply)> {
+    /// A primary's batch, and those behind it that fit in a round of that length.
+    fn join(&self, first: Bytes, round_len: usize) -> Vec<Bytes> {
         let mut waiting = self.waiting.lock();
         let mut len = first.len();
-        let mut round = vec![(first, reply)];
-        let is_short = |work: &Work| matches!(work, Work::Stage(records, _) if !starts_long(records));
-        while len < round_len()
-            && waiting.work.front().is_some_and(is_short)
-            && let Some(Work::Stage(records, reply)) = waiting.work.pop_front()
+        let mut round = vec![first];
+        while let Some(Work::Follow(records)) = waiting.work.front()
+            && len + records.len() <= round_len
         {
-            waiting.bytes -= records.len();
             len += records.len();
-            round.push((records, reply));
+            round.push(records.clone());
+            waiting.bytes -= records.len();
+            waiting.work.pop_front();
         }
         round
     }
@@ -366,6 +383,7 @@ impl Queue {
         if work.is_none() {
             (waiting.busy, waiting.end) = (false, None);
             self.emptied.notify_all();
+            self.drained.notify_waiters();
         }
         work
     }

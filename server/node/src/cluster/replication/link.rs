@@ -237,6 +237,10 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
         {
             sleep(PATIENCE).await;
         }
+        let drained = core.borrow().applier.before_append(has_more);
+        if let Some(drained) = drained {
+            drained.await;
+        }
         let ours = match &mut core.borrow_mut().link {
             Some(link) if link.session == session => {
                 link.heard = clock::lease();

@@ -43,9 +43,13 @@ pub(super) struct Sharing {
     serial_until: Option<Instant>,
 }
 
+pub(super) fn has_workers() -> bool {
+    WORKERS.size() >= WORKERS_MIN
+}
+
 /// How many bytes for slots without readers are worth collecting for one round.
 pub(in crate::cluster::replication) fn round_len() -> usize {
-    if WORKERS.size() < WORKERS_MIN {
+    if !has_workers() {
         return ROUND_PER_WORKER;
     }
     let affordable = BUDGET.process_limit().map_or(usize::MAX, |_| BUDGET.share(Share::Margin));
@@ -55,7 +59,7 @@ pub(in crate::cluster::replication) fn round_len() -> usize {
 /// None if one thread is to apply so many bytes.
 fn partitions_for<'a>(bytes: usize) -> Option<Partitions<'a>> {
     let wanted = if failpoints::always_parallel() { usize::MAX } else { bytes / PARTITION_MIN };
-    (WORKERS.size() >= WORKERS_MIN && wanted > 1).then(|| Partitions::new(wanted.min(WORKERS.size())))
+    (has_workers() && wanted > 1).then(|| Partitions::new(wanted.min(WORKERS.size())))
 }
 
 fn apply_partitions(
@@ -77,33 +81,42 @@ fn apply_partitions(
     jobs.into_iter().try_for_each(|(_, outcome)| outcome)
 }
 
-/// Applies batches to slots that no client reads, and returns the length of the whole records in each.
+/// Applies batches to slots that no client reads, and returns the length of their whole records.
 pub(in crate::cluster::replication) fn apply_hidden(
     engine: &Engine,
     effects: &Effects,
     batches: &[Bytes],
-) -> Result<Vec<usize>, Unapplied> {
+) -> Result<usize, Unapplied> {
     let mut partitions =
         partitions_for(batches.iter().map(Bytes::len).sum()).unwrap_or_else(|| Partitions::new(1));
-    let lengths = batches.iter().map(|records| partitions.add(records)).collect::<Result<_, _>>()?;
+    let mut len = 0;
+    for records in batches {
+        len += partitions.add(records)?;
+    }
     if partitions.iter().count() > 1 {
         apply_partitions(engine, effects, &partitions, || ())?;
     } else if let Some(only) = partitions.iter().next() {
         effects.clock.with_context(&NoEffects, |cx| only.apply(engine, cx))?;
     }
-    Ok(lengths)
+    Ok(len)
 }
 
 impl Target {
-    /// Applies and logs a primary's batch, or returns false if one thread is to do that. The caller has no execution guard.
-    pub(super) fn follow_in_parallel(&self, records: &Bytes) -> bool {
-        let Some(mut partitions) = partitions_for(records.len()) else { return false };
+    /// How many bytes of queued batches may share a round. Readers would wait for all of them.
+    pub(super) fn follow_round_len(&self) -> usize {
+        if has_workers() && !self.sharing.lock().has_readers { round_len().max(2 * AT_ONCE) } else { 0 }
+    }
+
+    /// Applies and logs a primary's batches, or returns false if one thread is to do that. The caller has no execution guard.
+    pub(super) fn follow_in_parallel(&self, batches: &[Bytes]) -> bool {
+        let Some(mut partitions) = partitions_for(batches.iter().map(Bytes::len).sum()) else { return false };
         let Sharing { has_readers, serial_until } = *self.sharing.lock();
         let began = clock::monotonic();
-        if records.len() > AT_ONCE
-            || serial_until.is_some_and(|until| began < until)
+        if serial_until.is_some_and(|until| began < until)
             || self.pubsub.may_hear_events()
-            || partitions.add(records) != Ok(records.len())
+            || batches
+                .iter()
+                .any(|records| records.len() > AT_ONCE || partitions.add(records) != Ok(records.len()))
             || !is_worth_locking(&partitions, has_readers)
         {
             return false;
@@ -113,7 +126,11 @@ impl Target {
             if self.pubsub.may_hear_events() || partitions.may_serve_readers(&self.engine) {
                 return false;
             }
-            let log = || _ = self.effects.log.extend_shared(records);
+            let log = || {
+                for records in batches {
+                    self.effects.log.extend_shared(records);
+                }
+            };
             if let Err(why) = apply_partitions(&self.engine, &self.effects, &partitions, log) {
                 astray(&self.effects, &why);
             }
