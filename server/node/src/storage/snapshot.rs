@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use nuthatch_budget::{ProcessState, Share};
 use nuthatch_config::Settings;
@@ -233,8 +234,7 @@ impl Snapshots {
         let workers = copier::workers();
         // After the other threads have stopped, none would evict.
         if !self.has_stopped.load(Ordering::Relaxed) {
-            let _promised = headroom::scope();
-            headroom::wait_for(WORKING_MEMORY.max(copier::working_memory(workers)));
+            wait_for_memory(WORKING_MEMORY.max(copier::working_memory(workers)));
         }
         let mut begun = None;
         let mut databases = Vec::new();
