@@ -291,7 +291,7 @@ impl<R: Read> RdbReader<R> {
     }
 
     fn finish(&mut self) -> Result<(), LoadError> {
-        let expected = self.tape.checksum.value();
+        let expected = self.tape.checksum.clone().finalize();
         // With `rdbchecksum no` the writer stores 0.
         if self.format.has_checksum() && ![0, expected].contains(&u64::from_le_bytes(self.tape.array()?)) {
             return Err(LoadError::Checksum);

@@ -6,9 +6,10 @@
 
 use std::io::{self, Read};
 
-use super::super::super::checksum::Crc64;
+use crc::{Digest, Table};
+
 use super::super::super::read::{Malformed, Reader};
-use super::super::super::{kind, printable};
+use super::super::super::{CRC64, kind, printable};
 use super::LoadError;
 
 /// How many bytes are read at once, however many are announced.
@@ -20,7 +21,7 @@ const KEPT_MAX: usize = 1 << 20;
 /// A file that is being read, and the bytes of the value at hand.
 pub(in crate::format::rdb) struct Tape<R> {
     input: R,
-    pub(super) checksum: Crc64,
+    pub(super) checksum: Digest<'static, u64, Table<16>>,
     pub(in crate::format::rdb) at: u64,
     /// The bytes since the last [`Self::forget`].
     pub(super) held: Vec<u8>,
@@ -30,7 +31,7 @@ pub(in crate::format::rdb) struct Tape<R> {
 impl<R: Read> Tape<R> {
     /// Nothing is read yet.
     pub(in crate::format::rdb) fn new(input: R) -> Self {
-        Self { input, checksum: Crc64::default(), at: 0, held: Vec::new(), key: Vec::new() }
+        Self { input, checksum: CRC64.digest(), at: 0, held: Vec::new(), key: Vec::new() }
     }
 
     /// Passes over so many bytes.
