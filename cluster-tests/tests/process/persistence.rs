@@ -112,6 +112,34 @@ pub(crate) fn restart_with_faulty_disk(server: &mut Server) -> std::path::PathBu
     fault
 }
 
+#[test]
+fn several_workers_save_and_load_keys_that_change_meanwhile() {
+    let mut server = logging(&["--io-threads", "8"]);
+    let mut client = server.connect();
+    for db in 0..2 {
+        assert_eq!(client.query(&format!("SELECT {db}")), "+OK");
+        for keys in ["3000 key 600", "1000 {tag} 600", "2 {tag}large 300000", "2 large 300000"] {
+            assert_eq!(client.query(&format!("DEBUG POPULATE {keys}")), "+OK");
+        }
+    }
+    await_rewrite(&server);
+    server.run("BGREWRITEAOF");
+    let mut number = 0;
+    eventually("the rewrite ends", || {
+        for _ in 0..20 {
+            number += 1;
+            client.run_words(&["APPEND", &format!("key:{number}"), "x"]);
+            client.run_words(&["DEL", &format!("{{tag}}:{number}")]);
+        }
+        client.run_words(&["SWAPDB", "0", "1"]);
+        server.number("aof_rewrite_scheduled") + server.number("aof_rewrite_in_progress") == 0
+    });
+    await_rewrite(&server);
+    let digest = server.run("DEBUG DIGEST");
+    server.restart();
+    server.await_reply("DEBUG DIGEST", &digest);
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
