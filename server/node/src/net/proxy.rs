@@ -94,10 +94,10 @@ impl Forwarder {
         session.tracker.is_none() && self.channels.are_replaceable()
     }
 
-    pub(super) fn detach(mut self) -> Box<DetachedForwarder> {
+    pub(super) fn detach(mut self) -> DetachedForwarder {
         let history = self.channels.take_history();
         let link = history.has_lost_requests().then_some(self.channels.host.link);
-        Box::new(DetachedForwarder { history, link })
+        DetachedForwarder { history, link }
     }
 
     pub(super) fn restore(&mut self, detached: DetachedForwarder) {

@@ -84,7 +84,7 @@ impl Connection<'_> {
                     matches!(turn, Turn::Done { .. } | Turn::Flush) && forwarder.can_detach(&self.session),
                 )
             {
-                return Ok(Exit::Move(Some(forwarder.detach())));
+                return Ok(Exit::Move(Some(Box::new(forwarder.detach()))));
             }
             match turn {
                 Turn::Wait(request)
