@@ -125,7 +125,8 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
         let mut client = owner.connect();
         client.talk(&[("SELECT 3", "+OK")]);
         let push = format!("RPUSH {{{}}}queue {}", TAGS[0], padded(0, 8000));
-        let refusal = (0..10).map(|_| client.say(&push)).find(|reply| !reply.starts_with(':'));
+        // The client may move, and each of the two other IO threads may count one push late.
+        let refusal = (0..12).map(|_| client.say(&push)).find(|reply| !reply.starts_with(':'));
         assert!(refusal.as_ref().is_some_and(|reply| reply.starts_with("-OOM")), "at the limit: {refusal:?}");
     }
     if deployment.has(Full) || deployment.has(Quotas) {
