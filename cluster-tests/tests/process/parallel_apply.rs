@@ -51,7 +51,13 @@ fn under_load(mut writer: Connection, write: impl Fn(&mut Connection) -> bool + 
     }
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
-        scope.spawn(|| while !is_done.load(Ordering::Relaxed) && write(&mut writer) {});
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                if !write(&mut writer) {
+                    break;
+                }
+            }
+        });
         let _stop = Stop(&is_done);
         work();
     });
