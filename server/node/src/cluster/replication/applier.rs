@@ -34,7 +34,8 @@ use self::parallel::{Sharing, apply_hidden};
 use super::driver::give_up;
 use crate::clients::pubsub::Pubsub;
 use crate::effects::Effects;
-use crate::sys::{headroom, workers};
+use crate::sys::memory::BUDGET;
+use crate::sys::{clock, headroom, workers};
 
 /// What is longer is a large value, or has one: no more short records are sent at a time.
 pub(super) const AT_ONCE: usize = 256 * 1024;
@@ -48,8 +49,14 @@ pub(super) const PATIENCE: Duration = Duration::from_millis(2);
 /// How long the last append of a series waits for the others. Pings wait behind it.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
 
+/// A pipelined batch that takes this long waits for a slow read or has a large value. Writers must not wait for those.
+const STALL_MS: u64 = 100;
+
 /// How much may wait and count as held. Then the primary hears no more than what is applied, and sends no more.
 const ROOM: usize = 16 * 1024 * 1024;
+
+/// The same as a divisor of `memory-limit`.
+const QUEUES_PER_LIMIT: u64 = 32;
 
 /// How much of the primary's window is read all the same while memory is short. Pings come behind it.
 const LATE_MAX: usize = 1024 * 1024;
@@ -92,17 +99,30 @@ struct Waiting {
     busy: bool,
     /// Where the log will end, if records of the primary were queued since the thread started.
     end: Option<ReplicationOffset>,
+    /// The thread started for pipelining, and not for slow work.
+    is_pipeline: bool,
+    /// The lease clock when the current work began.
+    began: u64,
+    /// The lease clock when the current work arrived, if it is the primary's records.
+    arrived: Option<u64>,
 }
 
 impl Waiting {
     fn is_full(&self) -> bool {
-        self.work.len() > 1 && (self.bytes > ROOM || headroom::must_pause_applying())
+        let by_memory = || BUDGET.process_limit().map_or(u64::MAX, |limit| limit / QUEUES_PER_LIMIT);
+        self.work.len() > 1
+            && (self.bytes > ROOM || self.bytes as u64 > by_memory() || headroom::must_pause_applying())
+    }
+
+    /// Whether only applied records are acknowledged. Otherwise a replica that is slower than the writers would stay a full queue behind.
+    fn acknowledges_applied(&self, now: impl FnOnce() -> u64) -> bool {
+        self.is_full() || (self.is_pipeline && now() < self.began + STALL_MS)
     }
 }
 
 enum Work {
-    /// The primary's records, which have to fit.
-    Follow(Bytes),
+    /// The primary's records, which have to fit, and the lease clock at their arrival.
+    Follow(Bytes, u64),
     /// Records for slots that nobody sees yet, and who is told whether they fit.
     Stage(Bytes, oneshot::Sender<Result<usize, Unapplied>>),
     /// A step of a resync, which does not enter the log.
@@ -112,7 +132,7 @@ enum Work {
 impl Work {
     fn len(&self) -> usize {
         match self {
-            Self::Follow(records) | Self::Stage(records, _) => records.len(),
+            Self::Follow(records, _) | Self::Stage(records, _) => records.len(),
             Self::Resync(_) => 0,
         }
     }
@@ -160,7 +180,7 @@ impl Applier {
             let _ = records.split_to(applied.unwrap_or_else(|why| astray(&self.target.effects, &why)));
         }
         if !records.is_empty() {
-            self.put_off(Work::Follow(records), Some(last));
+            self.put_off(Work::Follow(records, clock::lease()), Some(last));
         }
     }
 
@@ -193,6 +213,8 @@ impl Applier {
         waiting.work.push_back(work);
         waiting.end = end.or(waiting.end);
         if !std::mem::replace(&mut waiting.busy, true) {
+            waiting.is_pipeline = end.is_some() && self.is_pipelining.get();
+            waiting.began = clock::lease();
             let (target, queue) = (self.target.clone(), Arc::clone(&self.queue));
             spawn_blocking(move || target.work_off(&queue));
         }
@@ -220,9 +242,19 @@ impl Applier {
         self.queue.waiting.lock().busy
     }
 
+    /// The lease clock up to which all that arrived is applied, if that is known. The latest frame came at `heard`.
+    pub(super) fn applied_until(&self, heard: u64) -> Option<u64> {
+        let waiting = self.queue.waiting.lock();
+        if waiting.busy { waiting.arrived } else { Some(heard) }
+    }
+
     /// Up to where records count as held, if not all do.
     pub(super) fn held(&self) -> Option<ReplicationOffset> {
-        self.queue.waiting.lock().is_full().then(|| self.target.effects.log.appended())
+        self.queue
+            .waiting
+            .lock()
+            .acknowledges_applied(clock::lease)
+            .then(|| self.target.effects.log.appended())
     }
 
     /// Whether further records must wait in the socket.
@@ -286,7 +318,7 @@ impl Target {
         while let Some(work) = queue.next() {
             // Collections take more than their records.
             let needed = 2 * work.len();
-            if matches!(work, Work::Follow(_)) {
+            if matches!(work, Work::Follow(..)) {
                 self.effects.log.shrink_for(needed);
             }
             headroom::pause_applying();
@@ -302,7 +334,7 @@ impl Target {
                     _ = told.send(self.stage(&staging_seat, &records));
                     workers::yield_to_requests();
                 }
-                Work::Follow(records) => {
+                Work::Follow(records, _) => {
                     let round = queue.join(records, self.follow_round_len());
                     if round.len() == 1 || !self.follow_in_parallel(&round) {
                         for records in round {
@@ -361,7 +393,7 @@ impl Queue {
         let mut waiting = self.waiting.lock();
         let mut len = first.len();
         let mut round = vec![first];
-        while let Some(Work::Follow(records)) = waiting.work.front()
+        while let Some(Work::Follow(records, _)) = waiting.work.front()
             && len + records.len() <= round_len
         {
             len += records.len();
@@ -380,7 +412,10 @@ impl Queue {
         if !waiting.is_full() {
             waiting.late = 0;
         }
+        waiting.began = clock::lease();
+        waiting.arrived = if let Some(Work::Follow(_, arrived)) = work { Some(arrived) } else { None };
         if work.is_none() {
+            waiting.is_pipeline = false;
             (waiting.busy, waiting.end) = (false, None);
             self.emptied.notify_all();
             self.drained.notify_waiters();
@@ -473,6 +508,27 @@ mod tests {
         applier.settle();
         assert_eq!((applier.held(), applier.is_flooded()), (None, false));
         assert_eq!(applier.target.effects.log.end(), ReplicationOffset(4 * length));
+    }
+
+    #[tokio::test]
+    async fn pipelined_records_are_acknowledged_when_they_are_applied_or_stalled() {
+        for is_pipelining in [true, false] {
+            let (engine, applier) = applier();
+            applier.is_pipelining.set(is_pipelining);
+            let sent = clock::lease();
+            engine.stand_still(|| {
+                applier.apply(ReplicationOffset(0), records(&[(b"a", b"1")]));
+                let waiting = applier.queue.waiting.lock();
+                assert_eq!(waiting.acknowledges_applied(|| waiting.began), is_pipelining);
+                assert!(!waiting.acknowledges_applied(|| waiting.began + STALL_MS));
+                drop(waiting);
+                // A queue that never empties must not make the replica too old to read.
+                assert!(applier.queue.next().is_some());
+                assert!((Some(sent)..Some(u64::MAX)).contains(&applier.applied_until(u64::MAX)));
+            });
+            applier.settle();
+            assert_eq!((applier.held(), applier.applied_until(7)), (None, Some(7)));
+        }
     }
 
     #[tokio::test]

@@ -575,7 +575,7 @@ fn report(core: &mut Core) {
     };
     let whole_before = core.whole_at.filter(|_| member.role() == Role::Replica && !copying);
     // A copy stays whole when its primary is gone, until something is copied anew. It is as old as the first record that waits.
-    core.whole_at = if linked && !core.applier.is_behind() { Some(heard) } else { whole_before };
+    core.whole_at = core.applier.applied_until(heard).filter(|_| linked).or(whole_before);
     let until = match (core.whole_at, core.shared.rules().replica_max_lag) {
         (None, _) => 0,
         (Some(_), 0) => u64::MAX,
