@@ -11,6 +11,7 @@ mod slot;
 mod tests;
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -192,6 +193,7 @@ impl Walker {
             quota,
             shift: self.shift,
             has_digests: self.has_digests,
+            has_huge: AtomicBool::new(false),
             pending: Mutex::new(&mut self.pending),
             begun: Mutex::new(&mut self.begun),
         };
@@ -241,6 +243,8 @@ struct Job<'a> {
     quota: Quota,
     shift: TimeShift,
     has_digests: bool,
+    /// A worker has buffered a huge element. The others leave theirs for later rounds.
+    has_huge: AtomicBool,
     pending: Mutex<&'a mut VecDeque<Slot>>,
     /// The last one is owed most.
     begun: Mutex<&'a mut Vec<SlotWalk>>,
@@ -312,7 +316,7 @@ impl Job<'_> {
                 out.reserve_exact((self.quota.paced + SHARE_MIN + SHARE_MIN / 8) as usize);
             }
             let makes_up = self.makes_up(share, walk);
-            let Some(step) = walk.step(self.engine, self.log, seat, out)? else { break };
+            let Some(step) = walk.step(self.engine, self.log, seat, &self.has_huge, out)? else { break };
             share.steps += 1;
             match step {
                 Step::Piece(bytes) => {

@@ -6,6 +6,7 @@
 //! The walk tells the two apart by its position, so it must see each of the slot's records before it advances. It gets them under
 //! the slot's lock, just before each piece. The log knows where a slot's last record ends, so it is read only after a write.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use nuthatch_engine::{Audit, Engine, Seat, Sum, TimeShift, Walk};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 
+use super::SHARE_MAX;
 use crate::effects::log::{EffectLog, Found};
 
 /// How long a step waits for the global lock to end.
@@ -79,15 +81,25 @@ impl SlotWalk {
         if self.has_begun && end > self.offset { pass(&mut self.walk, record, out) } else { Ok(()) }
     }
 
-    /// Appends the slot's new records and its next piece, or takes the next digest. `None` while a script or a slow command is in the way.
+    /// Appends the slot's new records and its next piece, or takes the next digest. `None` while a script or a slow command is in the way,
+    /// or a huge element must wait because the round `has_huge` already.
     pub(super) fn step(
         &mut self,
         engine: &Engine,
         log: &EffectLog,
         seat: &Seat,
+        has_huge: &AtomicBool,
         out: &mut Vec<u8>,
     ) -> Result<Option<Step>, AbortReason> {
         let Self { slot, offset, has_begun, walk, audit } = self;
+        let may_buffer = |len: usize| len as u64 <= SHARE_MAX || !has_huge.swap(true, Ordering::Relaxed);
+        if let Some(len) = walk.lacks() {
+            if !may_buffer(len) {
+                return Ok(None);
+            }
+            end_piece(walk, out);
+            return Ok(Some(Step::Piece(len as u64)));
+        }
         let last_write = || last_write(log, *slot);
         // This leaves little to do under the lock.
         if *has_begun {
@@ -112,11 +124,18 @@ impl SlotWalk {
             catch_up(walk, offset, log, end, out)
         })?;
         drop(guard);
-        if let Some(long) = walk.lacks() {
-            out.reserve_exact(long + HEADERS_MAX);
-            walk.end_piece(out);
+        if walk.lacks().is_some_and(may_buffer) {
+            end_piece(walk, out);
         }
-        Ok(had_lock.then_some(Step::Piece(bytes)))
+        Ok(had_lock.then_some(Step::Piece(bytes - walk.lacks().unwrap_or(0) as u64)))
+    }
+}
+
+/// Appends the long elements that the last piece has only borrowed.
+fn end_piece(walk: &mut Walk, out: &mut Vec<u8>) {
+    if let Some(len) = walk.lacks() {
+        out.reserve_exact(len + HEADERS_MAX);
+        walk.end_piece(out);
     }
 }
 
@@ -143,6 +162,7 @@ fn catch_up(
 }
 
 fn pass(walk: &mut Walk, records: &[u8], out: &mut Vec<u8>) -> Result<(), AbortReason> {
+    end_piece(walk, out);
     if walk.pass(records, out) == Ok(records.len()) { Ok(()) } else { Err(AbortReason::CopyDiffers) }
 }
 

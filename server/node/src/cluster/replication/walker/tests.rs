@@ -119,9 +119,16 @@ fn huge_elements_are_buffered_one_at_a_time() {
         Writer::new(&source, &log).run(0, DataCommand::RPush, &tag.to_string(), HUGE);
     }
     let mut walker = Walker::new(slots(), log.end(), Workers::new(64));
+    let copy = engine(2);
     while !walker.is_done() {
+        // As after a run of small keys.
+        walker.width = 64;
         let round = walker.read(&source, &log, QUOTA).unwrap();
         assert!(round.records.iter().map(Bytes::len).sum::<usize>() < 2 * HUGE);
+        for records in &round.records {
+            apply(&copy, records);
+        }
     }
+    assert_eq!(copy.digest(Timestamp(1)), source.digest(Timestamp(1)));
     assert_eq!(walker.keys(), 8);
 }
