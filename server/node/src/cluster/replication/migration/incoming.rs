@@ -47,8 +47,8 @@ use crate::sys::{clock, compression, headroom};
 /// How long to wait before slots are emptied that cannot be now.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// How long records wait for compression to free memory, in milliseconds. The source must see progress.
-const COMPRESSION_WAIT_MS: u64 = 1_000;
+/// How long records wait for compression to free memory, or for a joining replica, in milliseconds. The source must see progress.
+const INTAKE_WAIT_MS: u64 = 1_000;
 
 /// How often the source hears from a target that waits for its disks, and for how long at most, in milliseconds.
 const KEEPALIVE_MS: u64 = 1_000;
@@ -194,12 +194,19 @@ fn sync_log(core: &Shares) {
     step(core, Input::SyncLog);
 }
 
+/// Arriving slots obey the write limit, or they would use up the clients' part of it.
+fn is_throttled(core: &Core) -> bool {
+    core.effects.log.tip() > core.shared.replication.reign.write_limit()
+}
+
 async fn take(core: &Shares, id: MigrationId, arrival: Arrival) {
     match arrival {
         Arrival::Records(records) => {
             let began = now();
-            while (core.borrow().awaits_compression(records.records.len()) || headroom::must_pause_applying())
-                && now().since(began) < COMPRESSION_WAIT_MS
+            while (core.borrow().awaits_compression(records.records.len())
+                || headroom::must_pause_applying()
+                || is_throttled(&core.borrow()))
+                && now().since(began) < INTAKE_WAIT_MS
             {
                 sleep(PAUSE).await;
             }
