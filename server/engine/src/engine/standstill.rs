@@ -56,6 +56,8 @@ struct GuardLock {
     lock: Mutex<()>,
     /// An attempt at the global lock has timed out during the thread's latest batch.
     is_slow: AtomicBool,
+    /// The thread waits for the lock. While it spins, a fair unlock misses it.
+    is_awaited: AtomicBool,
 }
 
 impl GuardLock {
@@ -145,6 +147,9 @@ impl Turns {
     /// The same for work that can do without the lock: it waits that long at most for each guard, and a failure holds up no script.
     pub(crate) fn stand_still_within<R>(&self, timeout: Duration, work: impl FnOnce() -> R) -> Option<R> {
         let seats = self.seats.try_lock().filter(|_| !self.has_suspended())?;
+        if seats.iter().any(|(_, seat)| seat.is_awaited.load(Ordering::Relaxed)) {
+            return None;
+        }
         // The idle guards first, so that their threads start no batch while the others finish.
         let mut guards: Vec<_> = seats.iter().map(|(_, seat)| seat.lock.try_lock()).collect();
         for (guard, (_, seat)) in guards.iter_mut().zip(seats.iter()) {
@@ -282,7 +287,10 @@ impl Seat {
 
     /// Takes a turn if it is to be had within that time.
     pub fn turn_within(&self, time: Duration) -> Option<Turn<'_>> {
-        self.0.lock.try_lock_for(time).map(|own| Turn::new(self, own))
+        self.0.is_awaited.store(true, Ordering::Relaxed);
+        let own = self.0.lock.try_lock_for(time);
+        self.0.is_awaited.store(false, Ordering::Relaxed);
+        own.map(|own| Turn::new(self, own))
     }
 }
 
