@@ -29,9 +29,12 @@ pub const CLOCK_RATE: &str = "NUTHATCH_CLOCK_RATE";
 
 /// Warns about each test variable that this process obeys.
 pub(crate) fn warn_if_set() {
-    for (variable, risk) in
-        [(VARIABLE, "can kill or stop this process"), (CLOCK_RATE, "skews the clock of leases")]
-    {
+    for (variable, risk) in [
+        (VARIABLE, "can kill or stop this process"),
+        (CLOCK_RATE, "skews the clock of leases"),
+        (ALWAYS_PARALLEL, "slows a replica"),
+        (ALWAYS_MOVE, "slows connections"),
+    ] {
         if std::env::var_os(variable).is_some() {
             tracing::warn!("{variable} is set, which {risk}. It is for tests; unset it in production");
         }
