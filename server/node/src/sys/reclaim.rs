@@ -200,12 +200,7 @@ impl Reclaimer {
         };
 
         let state = BUDGET.process_state();
-        let pace = match (state == ProcessState::Compacting, BUDGET.above_target(0)) {
-            (true, 1..) => Pace::Urgent,
-            (true, 0) if self.sparse > self.sparse_before.max(2 * limits.allowed_holes()) => Pace::Lagging,
-            (true, 0) => Pace::Routine,
-            (false, _) => Pace::Configured,
-        };
+        let pace = self.pace(state, limits);
         let step = if is_freeing {
             defrag::Step::Idle
         } else {
@@ -276,6 +271,15 @@ impl Reclaimer {
             PERIOD
         };
         pause.min(work_pause).min(compression_pause)
+    }
+
+    fn pace(&self, state: ProcessState, limits: Limits) -> Pace {
+        match (state == ProcessState::Compacting, BUDGET.above_target(0)) {
+            (true, 1..) => Pace::Urgent,
+            (true, 0) if self.sparse > self.sparse_before.max(2 * limits.allowed_holes()) => Pace::Lagging,
+            (true, 0) => Pace::Routine,
+            (false, _) => Pace::Configured,
+        }
     }
 
     /// Returns some free pages to the system, and whether those were the last. Pages that are freed meanwhile do not prolong it.
