@@ -3,7 +3,7 @@
 
 usage: train.py BINARY [REQUESTS]
 
-The compiler optimises for size what never runs here, so a feature whose speed matters needs a line in MIX or a step below.
+The compiler optimises for size what never runs here, so each fast path needs a line in MIX or a step below.
 Any error reply fails the training: a profile of refusals would be worthless.
 """
 
