@@ -148,7 +148,6 @@ const METRICS: &[(&str, &str)] = &[
     ("nuthatch_migrating_slots", "slot_migrations_slots"),
     ("nuthatch_aof_rewrites_total", "aof_rewrites"),
     ("nuthatch_resync_bytes_total", "sync_bytes"),
-    ("nuthatch_resync_throttled_milliseconds_total", "sync_throttled_ms"),
     ("nuthatch_tls_failed_handshakes_total", "tls_failed_handshakes"),
     ("nuthatch_audit_records_dropped_total", "audit_records_dropped"),
     ("nuthatch_pubsub_cluster_dropped_total", "pubsub_cluster_dropped"),
