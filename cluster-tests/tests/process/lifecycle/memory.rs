@@ -23,9 +23,9 @@ const HASH_FIELDS: usize = 600;
 
 pub(super) const NO_LIMITS: [(&str, &str); 2] = [("maxmemory", "0"), ("database-maxmemory", "")];
 
-/// What an empty node and the keys that cannot be evicted need, with some to spare.
+/// What an empty node with three busy IO threads and the keys that cannot be evicted need, with some to spare.
 fn capacity(deployment: &Deployment) -> usize {
-    MB * if deployment.has(Large) { 24 } else { 18 }
+    MB * if deployment.has(Large) { 27 } else { 21 }
 }
 
 /// The `memory-limit` of a node that holds the keys of so many shards. Only a [`Limited`] run reaches it.
