@@ -5,7 +5,7 @@ import os
 import re
 import time
 from pathlib import Path
-from typing import Annotated, TypedDict
+from typing import Annotated, Any, TypedDict
 
 import pytest
 import redis
@@ -40,10 +40,67 @@ def empty():
         client.flushall()
 
 
+def run_guide() -> dict[str, Any]:
+    """Returns the names that the guide's code defines."""
+    names: dict[str, Any] = {}
+    exec("".join(re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.S)), names)
+    return names
+
+
 def test_the_guide_prints_what_it_says(capsys):
-    text = GUIDE.read_text()
-    exec("".join(re.findall(r"```python\n(.*?)```", text, re.S)), {})
-    assert capsys.readouterr().out == "".join(re.findall(r"```text\n(.*?)```", text, re.S))
+    run_guide()
+    assert capsys.readouterr().out == "".join(re.findall(r"```text\n(.*?)```", GUIDE.read_text(), re.S))
+
+
+def test_the_guide_refuses_tenants_that_would_overlap() -> None:
+    guide = run_guide()
+    for tenant in ("", "Shop", "bank,shop", " shop", "shop\n", "*", "1:answers"):
+        with pytest.raises(ValueError, match="invalid tenant"):
+            guide["answer"](tenant, "What is the capital of France?")
+        with pytest.raises(ValueError, match="invalid tenant"):
+            guide["add_tenant"](guide["admin"], tenant)
+    for tenant in ("shop-1", "shop_", "-shop", "sho"):
+        assert [guide["answer"](tenant, "What is the capital of France?") for _ in "12"] == ["Paris", "Paris (cached)"]
+
+
+def test_the_server_keeps_the_guides_tenants_apart() -> None:
+    guide = run_guide()
+    prompt = "What is my balance?"
+    own_name = guide["cache_name"]("1")
+    other_name = guide["cache_name"]("10")
+    other_key = guide["ten"].check(prompt)[0]["key"]
+    password = guide["add_tenant"](guide["admin"], "1")
+    with redis.Redis.from_url(URL, username="tenant-1", password=password) as client:
+        assert client.ft(own_name).search("*").total == 0
+        for command in (
+            ("FT.SEARCH", other_name, "*"),
+            ("FT.SEARCH", "answers", "*"),
+            ("HSET", other_key, "response", "nothing"),
+            ("EXPIRE", other_key, 0),
+            ("FT.CREATE", guide["cache_name"]("2"), "PREFIX", 1, own_name, "SCHEMA", "response", "TEXT"),
+            ("SCAN", 0),
+        ):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.execute_command(*command)
+
+    managed = SemanticCache(own_name, vectorizer=guide["vectorizer"], redis_client=guide["admin"])
+    for remove in (managed.clear, managed.delete):
+        key = guide["open_cache"]("1", password).store(prompt, "3 euros")
+        assert guide["admin"].ttl(key) > 0
+        remove()
+        assert not guide["admin"].exists(key)
+        assert [hit["response"] for hit in guide["ten"].check(prompt, num_results=5)] == ["250 euros"]
+
+
+def test_bare_names_leak_and_the_upgrade_steps_remove_only_one_cache() -> None:
+    one = SemanticCache("tenant1", redis_url=URL)
+    key = SemanticCache("tenant10", redis_url=URL).store("What is my balance?", "250 euros")
+    assert [hit["key"] for hit in one.check("What is my balance?")] == [key]
+    one.store("What is my balance?", "3 euros")
+    one.clear()
+    with redis.Redis.from_url(URL, decode_responses=True) as client:
+        client.execute_command("FT.DROPINDEX", "tenant1")
+        assert client.keys() == [key]
 
 
 def test_a_semantic_cache_filters_and_forgets():
