@@ -15,7 +15,9 @@ use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
-use nuthatch_search::{Cursors, Definitions, Limits, Merge, Owner, Request, Scan, Schema, Summary, Timer};
+use nuthatch_search::{
+    Cursors, Definitions, Edit, Limits, Merge, Owner, Request, Scan, Schema, Summary, Timer,
+};
 
 const SCHEMA: &str = "i SCHEMA t TEXT g TAG INDEXMISSING n NUMERIC p GEO v VECTOR FLAT 6 TYPE INT8 DIM 2 DISTANCE_METRIC COSINE";
 const KEYS: [&str; 3] =
@@ -69,6 +71,13 @@ fn check(data: &[u8]) {
     }
     with_keys(|engine, documents| {
         let index = engine.index(0, b"i").expect("it was created");
+        for command in ["ft.alter", "ft.aliasadd"] {
+            let mut all = engine.definitions();
+            if Edit::parse(command, args.as_args()).and_then(|edit| edit.apply(&mut all, 0)).is_ok() {
+                assert_eq!(Edit::between(&engine.definitions(), &all).len(), 1);
+                assert_eq!(Definitions::decode(all.encode().as_bytes()), Ok(all));
+            }
+        }
         let timer = Timer::new(&|| Duration::ZERO, Duration::MAX, Duration::MAX);
         let limits = Limits { timeout: Duration::MAX, bytes: 1 << 20, can_allocate: |_| true };
         for parse in [Request::search, Request::aggregate] {

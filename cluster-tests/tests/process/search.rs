@@ -1,8 +1,12 @@
 //! The `FT.*` commands where they meet the rest of the server. `clients/search` runs the libraries that use them.
 
 mod cluster;
+mod edits;
+mod libraries;
 mod memory;
 mod model;
+mod moving;
+mod queries;
 mod syntax;
 
 use std::io::{Read, Write};

@@ -78,6 +78,10 @@ fn a_standby_has_the_search_indexes_of_the_active_cluster() {
     copy.refuses("FT.DROPINDEX first", "READONLY");
     source.run_all(&["FT.CREATE second SCHEMA t TAG", "FT.DROPINDEX first"]);
     eventually("the standby follows the changes", || answers("FT._LIST", "[second]"));
+    source.run_all(&["FT.ALIASADD alias second", "FT.ALTER second SCHEMA ADD n NUMERIC"]);
+    eventually("the standby follows the edits", || {
+        answers("FT.SEARCH alias * NOCONTENT SORTBY n DESC", "[2 b a]")
+    });
     standby.run("switchover", "");
     copy.ok("FT.DROPINDEX second");
     source.await_reply("FT._LIST", "Array([])");

@@ -278,6 +278,10 @@ pub enum KeyspaceCommand {
     SwapDb,
     // Search. The node runs these in steps.
     FtAggregate,
+    FtAliasAdd,
+    FtAliasDel,
+    FtAliasUpdate,
+    FtAlter,
     FtCreate,
     FtCursorDel,
     FtCursorRead,

@@ -20,6 +20,30 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .cost("O(N), N the number of documents")
         .syntax("index query [option [option ...]]")
         .about("Groups, transforms and sorts the documents that match a query."),
+    search("ft.aliasadd", KeyspaceCommand::FtAliasAdd, 3)
+        .flags(&[WRITE, NOSCRIPT])
+        .routing(Routing::Connection)
+        .cost("O(1)")
+        .syntax("alias index")
+        .about("Gives an index a further name."),
+    search("ft.aliasdel", KeyspaceCommand::FtAliasDel, 2)
+        .flags(&[WRITE, NOSCRIPT])
+        .routing(Routing::Connection)
+        .cost("O(1)")
+        .syntax("alias")
+        .about("Deletes an alias, and keeps its index."),
+    search("ft.aliasupdate", KeyspaceCommand::FtAliasUpdate, 3)
+        .flags(&[WRITE, NOSCRIPT])
+        .routing(Routing::Connection)
+        .cost("O(1)")
+        .syntax("alias index")
+        .about("Adds an alias, or moves it to another index."),
+    search("ft.alter", KeyspaceCommand::FtAlter, -5)
+        .flags(&[WRITE, DENYOOM, NOSCRIPT])
+        .routing(Routing::Connection)
+        .cost("O(1), and O(N) in the background, N the number of keys in the database")
+        .syntax("index SCHEMA ADD field [field ...]")
+        .about("Adds fields to an index, and rebuilds it."),
     search("ft.create", KeyspaceCommand::FtCreate, -4)
         .flags(&[WRITE, DENYOOM, NOSCRIPT])
         .routing(Routing::Connection)

@@ -52,13 +52,15 @@ pub struct RestoreReport {
     expired: u64,
     libraries: Libraries,
     indexes: Definitions,
+    /// The search definitions of Redis or Valkey in the files.
+    foreign: BTreeSet<String>,
     /// How many keys the target has afterwards; none after a dry run.
     held: Option<u64>,
 }
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { keys, expired, held, ref libraries, ref indexes } = *self;
+        let Self { keys, expired, held, ref libraries, ref indexes, ref foreign } = *self;
         let verb = if held.is_some() { "Restored" } else { "The files are intact. Would restore" };
         write!(f, "{verb} {keys} keys")?;
         if expired > 0 {
@@ -69,6 +71,9 @@ impl fmt::Display for RestoreReport {
         }
         if !indexes.is_empty() {
             write!(f, "; search indexes: {}", indexes.iter().len())?;
+        }
+        for definition in foreign {
+            write!(f, "\nThis search definition is not imported, so create it again: {definition}")?;
         }
         if let Some(held) = held.filter(|&held| held < keys) {
             write!(
@@ -125,6 +130,7 @@ impl Restore {
         let (keys, expired) = (AtomicU64::new(0), AtomicU64::new(0));
         let libraries = Mutex::new(Libraries::default());
         let indexes = Mutex::new(Definitions::default());
+        let foreign = Mutex::new(BTreeSet::new());
         // A named user may be limited to some keys.
         let is_restricted = target.check_writable()? || self.options.login.user.is_some();
         let compresses = target.compressing_slots()?;
@@ -132,7 +138,7 @@ impl Restore {
         workers::try_for_each(self.options.jobs, files, |file| {
             let (mut probe, mut types) = (Batch::probe(target), BTreeSet::new());
             let mut bytes = vec![0; usize::from(SLOT_COUNT)];
-            let (found, found_indexes) = file.for_each_key(&bar, |key| {
+            let (found, found_indexes, found_foreign) = file.for_each_key(&bar, |key| {
                 if target.has_expired(key) {
                     expired.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
@@ -156,6 +162,7 @@ impl Restore {
                 target.client(db)?;
             }
             indexes.lock().merge(found_indexes);
+            foreign.lock().extend(found_foreign.descriptions().map(str::to_owned));
             probe.send()
         })?;
         target.check_capacity(&Vec::from_iter(slot_bytes.into_iter().map(AtomicU64::into_inner)))?;
@@ -164,6 +171,7 @@ impl Restore {
             expired: expired.into_inner(),
             libraries: libraries.into_inner(),
             indexes: indexes.into_inner(),
+            foreign: foreign.into_inner(),
             held: None,
         })
     }

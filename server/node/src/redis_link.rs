@@ -47,7 +47,7 @@ use crate::dispatch::thread::Thread;
 use crate::effects::feed::backlog;
 use crate::effects::feed::time::split_time;
 use crate::ops::libraries::EditError;
-use crate::ops::{failover, import};
+use crate::ops::{failover, import, indexes};
 use crate::state::Node;
 use crate::state::failover::Stage;
 use crate::state::role::{Order, Phase, Primary, Standing, Transfer, Wish};
@@ -150,7 +150,7 @@ impl Ended {
                 | LoadError::Checksum => Next::Again,
             },
             Self::OtherHistory => Next::Halt,
-            Self::Over(Over::Libraries(EditError::Undecided(_))) => Next::Again,
+            Self::Over(Over::Libraries(EditError::Undecided(_)) | Over::Indexes(_)) => Next::Again,
             Self::Over(Over::Stuck(Stuck::Command(_)) | Over::TooLong | Over::Libraries(_)) => Next::Halt,
             Self::Over(Over::Stuck(Stuck::Form(_)) | Over::OtherSlots | Over::Resigned(_)) => Next::Again,
         }
@@ -363,6 +363,7 @@ impl Link {
         }
         data_clock.set_has_primary_time(time.is_some() || node.in_cluster());
         let Some(place) = &mut self.place else { return Ok(()) };
+        stream::propose_indexes(&node, &mut wire)?;
         stream::propose_edits(&node, &mut wire, place)?;
         if let Some(cluster) = &node.cluster {
             wire.finish(import::set_replid(cluster, &place.position.replid))?.map_err(Failed::from)?;
@@ -444,6 +445,7 @@ fn resynchronize(
         "Loaded the primary's snapshot"
     );
     node.role.note(Phase::Transfer, |standing| standing.passed_over = loaded.passed_over);
+    indexes::import::note_snapshot(node);
     // Other shards may import from other servers, so a cluster keeps the libraries that this one lacks.
     let has_edit = node.in_cluster() && !loaded.libraries.is_empty();
     let edits = has_edit.then_some(Edit::Restore(loaded.libraries, Policy::Replace)).into_iter().collect();

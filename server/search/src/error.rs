@@ -31,6 +31,15 @@ pub enum Error {
     Incomplete,
     #[error("TRYAGAIN The shards disagree on the definition of the index")]
     Mismatch,
+    #[doc(hidden)]
+    #[error("ERR Timeout limit would be reached behind the queries that are waiting (see search-timeout)")]
+    Overloaded,
+    #[doc(hidden)]
+    #[error("Alias does not exist")]
+    UnknownAlias,
+    #[doc(hidden)]
+    #[error("Alias already exists")]
+    AliasExists,
 }
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;

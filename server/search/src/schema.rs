@@ -11,8 +11,8 @@ use crate::words::{Words, check_language, keyword, parse, unexpected};
 
 /// The version of [`Schema::encode`].
 const VERSION: &str = "1";
-const ENCODED_MAX: usize = 64 * 1024;
-const NAME_MAX: usize = 256;
+pub(crate) const ENCODED_MAX: usize = 64 * 1024;
+pub(crate) const NAME_MAX: usize = 256;
 pub(crate) const FIELDS_MAX: usize = 1024;
 
 /// The type of the keys that an index covers.
@@ -64,6 +64,8 @@ pub struct Schema {
     name: Vec<u8>,
     key_type: KeyType,
     prefixes: Vec<Vec<u8>>,
+    /// The positions of the option `SKIPINITIALSCAN` among the arguments.
+    skip_options: Vec<usize>,
     pub(crate) score: f64,
     pub(crate) stopwords: Stopwords,
     pub(crate) fields: Vec<Field>,
@@ -84,17 +86,22 @@ impl Schema {
             return invalid(format!("An index name is limited to {NAME_MAX} bytes"));
         }
         let mut schema = Self {
-            encoded: encode(args)?,
+            encoded: encode(VERSION, args)?,
             name,
             key_type: KeyType::Hash,
             prefixes: Vec::new(),
+            skip_options: Vec::new(),
             score: 1.0,
             stopwords: Stopwords::English,
             fields: Vec::new(),
         };
         while !words.accept("SCHEMA") {
             let Some(option) = words.keyword() else { return invalid("No schema found") };
-            schema.parse_option(&option, &mut words)?;
+            if option == "SKIPINITIALSCAN" {
+                schema.skip_options.push(args.len() - words.0.len() - 1);
+            } else {
+                schema.parse_option(&option, &mut words)?;
+            }
         }
         if schema.prefixes.is_empty() {
             schema.prefixes.push(Vec::new());
@@ -130,8 +137,8 @@ impl Schema {
                 self.stopwords = Stopwords::Custom(list);
             }
             "LANGUAGE" => check_language(words.value(option)?)?,
-            // These save memory or time in Redis. An index here always covers all of its keys.
-            "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" | "MAXTEXTFIELDS" | "SKIPINITIALSCAN" => {}
+            // These save memory or time in Redis.
+            "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" | "MAXTEXTFIELDS" => {}
             _ => {
                 let left_out =
                     ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "INDEXALL"];
@@ -148,12 +155,62 @@ impl Schema {
 
     /// The inverse of [`Self::encode`].
     pub fn decode(text: &str) -> Result<Self> {
-        Self::parse(decode(text)?.as_args())
+        Self::parse(decode(VERSION, text)?.as_args())
     }
 
     /// What followed `FT.CREATE`.
     pub fn arguments(&self) -> OwnedArgs {
-        decode(&self.encoded).unwrap_or_default()
+        decode(VERSION, &self.encoded).unwrap_or_default()
+    }
+
+    /// Whether it has `SKIPINITIALSCAN`. Clients cannot give that option, because every node derives the index from all its
+    /// keys, but a stored definition or a primary's may have it.
+    #[doc(hidden)]
+    pub fn skips_initial_scan(&self) -> bool {
+        !self.skip_options.is_empty()
+    }
+
+    /// [`Self::arguments`] without `SKIPINITIALSCAN`.
+    #[doc(hidden)]
+    pub fn client_arguments(&self) -> OwnedArgs {
+        let arguments = self.arguments();
+        let numbered = arguments.as_args().iter().enumerate();
+        numbered
+            .filter(|(at, _)| self.skip_options.binary_search(at).is_err())
+            .map(|(_, word)| word)
+            .collect()
+    }
+
+    fn parse_fields(&self, fields: Args<'_>) -> Result<Vec<Field>> {
+        let mut words = Words(fields);
+        let mut parsed = Vec::new();
+        while let Some(identifier) = words.next() {
+            parsed.push(Field::parse(identifier, self.key_type, &mut words)?);
+        }
+        Ok(parsed)
+    }
+
+    /// Whether it has a field of each of these names.
+    pub(crate) fn has_fields(&self, fields: Args<'_>) -> bool {
+        self.parse_fields(fields).is_ok_and(|all| all.iter().all(|field| self.field(&field.name).is_some()))
+    }
+
+    /// The definition after `FT.ALTER`: the same arguments, followed by those of the new fields.
+    pub(crate) fn with_fields(&self, fields: Args<'_>) -> Result<Self> {
+        let added = self.parse_fields(fields)?;
+        let arguments = OwnedArgs::from_iter(self.arguments().as_args().iter().chain(fields.iter()));
+        let altered = Self::parse(arguments.as_args())?;
+        let expected = self.fields.iter().chain(&added).map(|field| (&field.identifier, &field.name));
+        if expected.ne(altered.fields.iter().map(|field| (&field.identifier, &field.name))) {
+            return invalid("A field's name would be read as an option of the field before it");
+        }
+        Ok(altered)
+    }
+
+    /// The inverse of [`Self::with_fields`].
+    pub(crate) fn fields_added_to(&self, old: &Self) -> Option<OwnedArgs> {
+        let fields = decode("", self.encoded.strip_prefix(&old.encoded)?).ok()?;
+        old.with_fields(fields.as_args()).is_ok().then_some(fields)
     }
 
     /// The index's name.
@@ -260,8 +317,8 @@ fn is_type(word: &[u8]) -> bool {
     matches!(keyword(word).as_str(), "AS" | "TEXT" | "TAG" | "NUMERIC" | "GEO" | "VECTOR")
 }
 
-fn encode(args: Args<'_>) -> Result<String> {
-    let mut text = VERSION.to_owned();
+pub(crate) fn encode(version: &str, args: Args<'_>) -> Result<String> {
+    let mut text = version.to_owned();
     for word in args.iter() {
         text.push(' ');
         for &byte in word.iter().take(ENCODED_MAX) {
@@ -278,9 +335,9 @@ fn encode(args: Args<'_>) -> Result<String> {
     Ok(text)
 }
 
-fn decode(text: &str) -> Result<OwnedArgs> {
+pub(crate) fn decode(version: &str, text: &str) -> Result<OwnedArgs> {
     let mut words = text.split(' ');
-    if words.next() != Some(VERSION) || text.len() > ENCODED_MAX {
+    if words.next() != Some(version) || text.len() > ENCODED_MAX {
         let version = text.split(' ').next().and_then(|word| parse::<u32>(word.as_bytes()));
         return invalid(format!("Cannot read an index definition of version {}", version.unwrap_or(0)));
     }

@@ -21,6 +21,11 @@ impl Sweep {
         Self { schema, slot: 0, cursor: 0 }
     }
 
+    #[doc(hidden)]
+    pub fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
     /// Passes the keys of a few documents to `delete`. Returns `false` after the last slot. Keys that cannot be indexed stay.
     pub fn step(
         &mut self,

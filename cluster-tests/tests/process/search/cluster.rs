@@ -10,7 +10,7 @@ use super::{CREATE, ask, check, info, show, store};
 use crate::SERVER;
 use crate::subcommands::succeed;
 
-fn start(shape: Shape, options: &[&str]) -> Cluster {
+pub(super) fn start(shape: Shape, options: &[&str]) -> Cluster {
     Cluster::start_with(shape, |_| {
         let mut node = Server::stopped(Kind::Node, SERVER, options);
         node.add_listeners();
@@ -163,6 +163,10 @@ fn the_single_layout_is_one_server_with_databases_and_transactions() {
             ("MULTI", "OK"),
             ("FT.DROPINDEX i", "QUEUED"),
             ("EXEC", "[-ERR Command not allowed inside a transaction]"),
+            ("MULTI", "OK"),
+            ("FT.DROPINDEX i", "QUEUED"),
+            ("DEL doc:1", "QUEUED"),
+            ("EXEC", "-EXECABORT Transaction discarded because of: In a cluster a transaction cannot change"),
             ("WAIT 2 60000", "2"),
         ],
     );

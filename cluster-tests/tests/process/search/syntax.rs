@@ -160,7 +160,7 @@ fn errors_name_their_cause() {
             ("FT.SEARCH i * DIALECT 3", "-ERR DIALECT 3 is not supported"),
             ("FT.AGGREGATE i * APPLY upper(@title)", "-ERR The function 'upper' is not supported"),
             ("FT.AGGREGATE i * APPLY @title+1", "-ERR Cannot convert 'Running shoes' to a number"),
-            ("FT.ALTER i SCHEMA ADD x TAG", "-ERR unknown command 'FT.ALTER': it is not supported"),
+            ("FT.SYNDUMP i", "-ERR unknown command 'FT.SYNDUMP': it is not supported"),
             ("FT.CREATE j SCHEMA x TAG x TEXT", "-ERR Duplicate field in schema: 'x'"),
             ("FT.CREATE j SCHEMA x GEOSHAPE", "-ERR GEOSHAPE is not supported"),
             ("FT.CREATE j ON JSON SCHEMA $.[ TAG", "-ERR invalid JSON path"),

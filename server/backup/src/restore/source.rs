@@ -3,7 +3,7 @@
 use std::io::{self, BufReader, Read};
 
 use indicatif::ProgressBar;
-use nuthatch_engine::internal::INDEXES_FIELD;
+use nuthatch_engine::internal::{ForeignSearch, INDEXES_FIELD};
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{LoadError, RdbKey, RdbReader};
 use nuthatch_proto::slot::Slot;
@@ -103,7 +103,7 @@ impl SourceFile {
         &self,
         bar: &ProgressBar,
         mut visit: impl FnMut(&RdbKey<'_>) -> Result<(), Error>,
-    ) -> Result<(Libraries, Definitions), Error> {
+    ) -> Result<(Libraries, Definitions, ForeignSearch), Error> {
         let file = || self.location.to_string();
         let unreadable = |source| self.unreadable(source);
         let input = Hashed::new(bar.wrap_read(self.location.read(self.size)));
@@ -120,13 +120,14 @@ impl SourceFile {
             visit(&key)?;
         }
         let libraries = reader.libraries().clone();
+        let foreign = reader.foreign_search().clone();
         let trailing = io::copy(&mut input, &mut io::sink()).map_err(|error| unreadable(error.into()))?;
         let what = match &self.entry {
             Some(entry) if entry.sha256 != input.get_ref().sha256() => "SHA-256 checksum",
             Some(entry) if entry.keys != keys => "number of keys",
             Some(_) if !in_slots => "set of slots",
             _ if trailing > 0 => return Err(Error::TrailingData { file: file(), bytes: trailing }),
-            _ => return Ok((libraries, indexes)),
+            _ => return Ok((libraries, indexes, foreign)),
         };
         Err(Error::Mismatch { file: file(), what })
     }

@@ -135,15 +135,22 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Creates search indexes in place of those of the same names.
+    /// Creates search indexes and aliases in place of those of the same names.
     pub(super) fn restore_indexes(&self, indexes: &Definitions) -> Result<(), Error> {
-        for (db, schema) in indexes.iter() {
-            let (client, arguments) = (self.client(db)?, schema.arguments());
+        let run = |db, command: &[&[u8]]| -> Result<Frame, Error> {
+            let client = self.client(db)?;
             let primary = client.owner(Slot::of_key(b"")).unwrap_or_else(|| self.options.address.clone());
-            let run = |command: &[&[u8]]| self.runtime.block_on(client.command_at(&primary, command));
-            // It usually does not exist. If it stays, the creation fails.
-            let _ = run(&[b"FT.DROPINDEX", schema.name()]);
-            run(&Vec::from_iter([&b"FT.CREATE"[..]].into_iter().chain(arguments.as_args().iter())))?;
+            Ok(self.runtime.block_on(client.command_at(&primary, command))?)
+        };
+        for (db, schema) in indexes.iter() {
+            // The name is usually free. If it stays taken, the creation fails. Dropping an alias would drop another index.
+            let _ = run(db, &[b"FT.ALIASDEL", schema.name()]);
+            let _ = run(db, &[b"FT.DROPINDEX", schema.name()]);
+            let arguments = schema.client_arguments();
+            run(db, &Vec::from_iter([&b"FT.CREATE"[..]].into_iter().chain(arguments.as_args().iter())))?;
+        }
+        for (db, alias, index) in indexes.aliases() {
+            run(db, &[b"FT.ALIASUPDATE", alias, index])?;
         }
         Ok(())
     }

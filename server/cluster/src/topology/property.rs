@@ -63,8 +63,11 @@ pub enum Property {
     /// An option that was set on a proxy port: the proposer's log index, and the value. The index shows a member that skips
     /// topologies that a value was changed and changed back.
     SharedOption(String, Option<(LogIndex, String)>),
-    /// A search index: its database, its encoded name, and its encoded definition. Refused if it would replace another.
+    /// A search index: its database, its encoded name, and its encoded definition. It may also be an alias. Refused if it would
+    /// replace another, unless it follows a [`Self::SearchCondition`] on that name.
     SearchIndex(usize, String, Option<String>),
+    /// Is not stored. Its proposal is refused unless that [`Self::SearchIndex`] has this definition.
+    SearchCondition(usize, String, String),
     /// The index that a lost metadata log had reached.
     RolledBack(Option<LogIndex>),
     /// The register of DEBUG METADATA.
@@ -100,6 +103,9 @@ impl Property {
             Self::StandbyHistory(_) | Self::Handovers(..) | Self::Recovered(..) | Self::SharedOption(..) => {
                 ClusterVersion::V5
             }
+            // Aliases have format 2.
+            Self::SearchIndex(.., Some(text)) if text.starts_with("2 ") => ClusterVersion::V7,
+            Self::SearchCondition(..) => ClusterVersion::V7,
             Self::SearchIndex(..) => ClusterVersion::V6,
         }
     }

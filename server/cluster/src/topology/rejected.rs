@@ -241,4 +241,6 @@ pub(crate) enum Refusal {
     StandbyImport,
     #[error("Index already exists")]
     IndexExists,
+    #[error("TRYAGAIN The index or alias was changed meanwhile")]
+    IndexChanged,
 }

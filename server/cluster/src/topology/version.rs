@@ -31,8 +31,8 @@ impl ClusterVersion {
     /// Adds one copy of a message for all subscribers of an entry node, reports of messages that a node has missed,
     /// the commands on Memcached items, and search indexes.
     pub const V6: Self = Self(6);
-    /// Adds the memory that a replica asks its primary to free, its reports of the bytes that it has read, and one
-    /// acknowledgement for several appends.
+    /// Adds the memory that a replica asks its primary to free, its reports of the bytes that it has read, one
+    /// acknowledgement for several appends, `FT.ALTER` and aliases of search indexes, and queries in rounds.
     pub const V7: Self = Self(7);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V7;
@@ -69,6 +69,7 @@ impl TopologyChange {
             Self::Set(property) => property.min_version(),
             Self::Config { key, .. } if [LAYOUT, DATABASES, FAILOVER_TIMEOUT, "user-database"].contains(&&**key) => ClusterVersion::V4,
             Self::Config { key, .. } => codec::min_version(key),
+            Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v7) => ClusterVersion::V7,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v6) => ClusterVersion::V6,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v5) => ClusterVersion::V5,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v4) => ClusterVersion::V4,
@@ -124,6 +125,10 @@ fn needs_v6(rules: &str) -> bool {
         || names_any(rules, &["ft.create", "ft.cursor", "ft.dropindex", "ft.info", "ft.search"])
 }
 
+fn needs_v7(rules: &str) -> bool {
+    names_any(rules, &["ft.aliasadd", "ft.aliasdel", "ft.aliasupdate", "ft.alter"])
+}
+
 /// Whether ACL rules name one of the commands, or a subcommand of one.
 fn names_any(rules: &str, commands: &[&str]) -> bool {
     let mut names = rules.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix(['+', '-']));
@@ -169,7 +174,7 @@ mod tests {
 
     #[test]
     fn acl_rules_on_commands_after_version_4_need_a_later_version() {
-        let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule);
+        let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule) || needs_v7(rule);
         for top in nuthatch_proto::internal::command_table::commands() {
             let released = nuthatch_proto::command_table::lookup(top.name.as_bytes());
             assert_eq!(is_gated(&format!("+{}", top.name)), released.is_none(), "{}", top.name);

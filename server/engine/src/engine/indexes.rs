@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use nuthatch_search::{Definitions, Error, Extent, Growth, Halt, Index, KeyType, Schema};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Engine;
 use super::documents::Documents;
 use crate::base::json_dialect::JsonDialect;
+use crate::format::foreign_search::ForeignSearch;
 use crate::format::rdb::file::LoadError;
 use crate::store::indexes::{List, has_own_marks, take_own_marks};
 use crate::store::meter::Hooks;
@@ -29,6 +30,16 @@ pub(super) struct Catalog {
     is_external: AtomicBool,
     /// Indexes whose memory is still to be freed.
     dropped: Mutex<Vec<Arc<Index>>>,
+    skipped: Mutex<SkippedIndexes>,
+}
+
+/// The definitions that came with the last file or snapshot, and were not created.
+#[derive(Debug, Default)]
+pub struct SkippedIndexes {
+    /// On a cluster node, those of a Nuthatch.
+    pub definitions: Definitions,
+    /// Those of Redis or Valkey.
+    pub foreign: ForeignSearch,
 }
 
 /// Checks the JSON paths that a definition or a request names.
@@ -57,8 +68,12 @@ impl Engine {
         self.catalog.definitions.lock().clone()
     }
 
+    /// The index that has this name or alias.
     pub fn index(&self, db: usize, name: &[u8]) -> Option<Arc<Index>> {
-        find(&self.hash.indexes.list(), db, name).cloned()
+        find(&self.hash.indexes.list(), db, name).cloned().or_else(|| {
+            let definitions = self.catalog.definitions.lock();
+            find(&self.hash.indexes.list(), db, definitions.resolve(db, name)?.name()).cloned()
+        })
     }
 
     /// Runs one change at a time. An index whose definition stays is kept. The caller holds no slot's lock.
@@ -113,6 +128,20 @@ impl Engine {
         }
     }
 
+    /// Adds the definitions of an RDB file, and keeps the rest for [`Self::take_skipped_indexes`].
+    pub(crate) fn load_definitions(&self, mut definitions: Definitions, foreign: ForeignSearch) {
+        self.change_stored_definitions(|all| all.merge(std::mem::take(&mut definitions)));
+        *self.skipped_indexes() = SkippedIndexes { definitions, foreign };
+    }
+
+    pub(crate) fn skipped_indexes(&self) -> MutexGuard<'_, SkippedIndexes> {
+        self.catalog.skipped.lock()
+    }
+
+    pub fn take_skipped_indexes(&self) -> SkippedIndexes {
+        std::mem::take(&mut self.skipped_indexes())
+    }
+
     /// Reads the definitions in a file or a log.
     pub fn decode_definitions(&self, bytes: &[u8]) -> Result<Definitions, LoadError> {
         let unknown = |error: Error| LoadError::Unknown { what: "a search index", place: error.to_string() };
@@ -153,6 +182,15 @@ impl Engine {
     pub fn has_index_work(&self) -> bool {
         !self.catalog.dropped.lock().is_empty()
             || self.hash.indexes.list().iter().any(|(_, index)| index.is_dirty())
+    }
+
+    /// Whether an index has whole slots to read, and its database's indexes `may_grow`.
+    pub fn is_building_indexes(&self, may_grow: &dyn Fn(usize, Growth) -> bool) -> bool {
+        self.hash
+            .indexes
+            .list()
+            .iter()
+            .any(|(db, index)| index.build().is_some_and(|growth| may_grow(*db, growth)))
     }
 
     /// Frees dropped indexes, and applies marks for as long as `proceed` allows. Returns whether it was stopped.

@@ -71,6 +71,7 @@ impl Engine {
             self.hash().compression.reset(db);
         }
         self.change_stored_definitions(|all| *all = other.definitions());
+        *self.skipped_indexes() = other.take_skipped_indexes();
         self.hash().had_streams.fetch_or(other.hash().had_streams.load(Ordering::Relaxed), Ordering::Relaxed);
         self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
     }

@@ -135,6 +135,9 @@ impl Replayer<'_> {
         if is(args, 0, "SCRIPT") {
             return Ok(());
         }
+        if self.engine.skipped_indexes().foreign.note_command(args) {
+            return Ok(());
+        }
         let spec = command_table::lookup(args.at(0))
             .map(|spec| args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec))
             .filter(|spec| {

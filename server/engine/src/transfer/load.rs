@@ -73,7 +73,7 @@ impl Engine {
         loaded.stream_db = stream_db.filter(|&db| db < self.usable_databases());
         loaded.passed_over += reader.skipped();
         loaded.libraries.clone_from(reader.libraries());
-        self.change_stored_definitions(|all| all.merge(definitions));
+        self.load_definitions(definitions, reader.foreign_search().clone());
         self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
         Ok(loaded)
     }

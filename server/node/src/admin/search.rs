@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use nuthatch_acl::internal::may_access_prefixes;
 use nuthatch_acl::{Denial, Violation};
+use nuthatch_budget::Share;
 use nuthatch_engine::internal::check_paths;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, KeyspaceCommand};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
-use nuthatch_search::{Answer, Error, Limits, Owner, Request, Schema};
+use nuthatch_search::{Answer, Edit, Error, Limits, Owner, Request, Schema};
 
 use super::audit;
 use crate::clients::monitors::Sender;
 use crate::state::Node;
 use crate::state::search::Task;
 use crate::state::session::Session;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
 /// A step yields its thread after so long.
@@ -30,10 +32,13 @@ pub(crate) fn prepare(
     args: Args<'_>,
     sender: Sender,
 ) -> Result<Task, String> {
-    let (task, schema) = parse(node, session.db, spec, args).map_err(|error| error.to_string())?;
-    let Some((login, schema)) = session.restrictions().zip(schema) else { return Ok(task) };
+    let (task, schemas) = parse(node, session.db, spec, args).map_err(|error| error.to_string())?;
+    let Some(login) = session.restrictions() else { return Ok(task) };
     let writes = matches!(task, Task::DropWithDocuments(_));
-    if may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), writes) {
+    let is_permitted = |schema: &Arc<Schema>| {
+        may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), writes)
+    };
+    if schemas.iter().flatten().all(is_permitted) {
         return Ok(task);
     }
     let position = if matches!(task, Task::ReadCursor(..) | Task::DeleteCursor(_)) { 2 } else { 1 };
@@ -44,22 +49,38 @@ pub(crate) fn prepare(
     ))
 }
 
-/// Also returns the index that the request is about.
-fn parse(
-    node: &Node,
-    db: usize,
-    spec: &CommandSpec,
-    args: Args<'_>,
-) -> Result<(Task, Option<Arc<Schema>>), Error> {
+/// The indexes that a request is about. Moving an alias concerns two.
+type Subjects = [Option<Arc<Schema>>; 2];
+
+/// An edit is about the index that its name stands for, before and after.
+fn parse_edit(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(Task, Subjects), Error> {
+    let mut edit = Edit::parse(spec.name, args.skip(1))?;
+    if let Edit::Create(schema) = &edit {
+        check_paths(schema, schema.identifiers())?;
+        let subjects = [None, Some(Arc::clone(schema))];
+        return Ok((Task::Edit(edit), subjects));
+    }
+    let mut all = node.engine.definitions();
+    let before = all.resolve(db, edit.name()).cloned();
+    if let (Edit::Alter { index, .. }, Some(schema)) = (&mut edit, &before) {
+        *index = schema.name().to_vec();
+    }
+    edit.apply(&mut all, db)?;
+    let after = all.resolve(db, edit.name()).cloned();
+    if let Some(schema) = &after {
+        check_paths(schema, schema.identifiers())?;
+    }
+    Ok((Task::Edit(edit), [before, after]))
+}
+
+fn parse(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(Task, Subjects), Error> {
     use KeyspaceCommand as C;
     let is = |command| spec.handler == Handler::Keyspace(command);
     if is(C::FtList) {
-        return Ok((Task::List, None));
+        return Ok((Task::List, [None, None]));
     }
-    if is(C::FtCreate) {
-        let schema = Arc::new(Schema::parse(args.skip(1))?);
-        check_paths(&schema, schema.identifiers())?;
-        return Ok((Task::Create(Arc::clone(&schema)), Some(schema)));
+    if [C::FtCreate, C::FtAlter, C::FtAliasAdd, C::FtAliasUpdate, C::FtAliasDel].into_iter().any(is) {
+        return parse_edit(node, db, spec, args);
     }
     let is_cursor = is(C::FtCursorRead) || is(C::FtCursorDel);
     let index = node.engine.index(db, args.at(1 + usize::from(is_cursor))).ok_or(Error::UnknownIndex)?;
@@ -78,9 +99,13 @@ fn parse(
         }
     } else if is(C::FtDropIndex) {
         match args.len() {
-            2 => Task::Drop(Arc::clone(&schema)),
+            2 => Task::Edit(Edit::drop_of(&schema)),
             // Older releases of redis-py send an empty word in place of DD.
-            3 if is_word(2, "") => Task::Drop(Arc::clone(&schema)),
+            3 if is_word(2, "") => Task::Edit(Edit::drop_of(&schema)),
+            // The index also covers the keys that the option was meant to leave out.
+            3 if is_word(2, "DD") && schema.skips_initial_scan() => {
+                return Err(Error::Unsupported("DD on an index with SKIPINITIALSCAN".to_owned()));
+            }
             3 if is_word(2, "DD") => Task::DropWithDocuments(Arc::clone(&schema)),
             _ => return Err(syntax_error()),
         }
@@ -98,7 +123,18 @@ fn parse(
         check_paths(&schema, request.identifiers().filter(|identifier| identifier.starts_with(b"$")))?;
         Task::Query(index, request.into())
     };
-    Ok((task, Some(schema)))
+    Ok((task, [Some(schema), None]))
+}
+
+/// The request for other nodes. It names the index, so that all shards use the same one while an alias moves.
+pub(crate) fn forwarded_words<'a>(task: &'a Task, args: Args<'a>) -> Vec<&'a [u8]> {
+    let mut words = Vec::from_iter(args.iter());
+    match task {
+        Task::Info(index) | Task::Query(index, _) => words[1] = index.schema().name(),
+        Task::DropWithDocuments(schema) => words[1] = schema.name(),
+        Task::List | Task::Edit(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {}
+    }
+    words
 }
 
 /// How long a task may take.
@@ -108,7 +144,7 @@ pub(crate) fn timeout(node: &Node, task: &Task) -> Duration {
         Task::Info(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {
             node.config.settings().service.search_timeout
         }
-        Task::List | Task::Create(_) | Task::Drop(_) | Task::DropWithDocuments(_) => Duration::MAX,
+        Task::List | Task::Edit(_) | Task::DropWithDocuments(_) => Duration::MAX,
     }
 }
 
@@ -130,7 +166,7 @@ pub(crate) fn cursor_owner(node: &Node, session: &Session, index: &[u8], id: u64
         user: session.user_name().to_owned(),
         index: (session.db, index.to_vec()),
         now: Duration::from_millis(clock::now().0),
-        bytes_max: node.config.settings().service.search_max_bytes,
+        bytes_max: node.config.settings().service.search_max_bytes.min(BUDGET.share(Share::Request)),
     }
 }
 

@@ -25,6 +25,7 @@ use super::resolve::unalias;
 use super::window::{Filled, Request, Window};
 use crate::admin::resolve::resolve;
 use crate::admin::{Deferral, Flow, text};
+use crate::ops::indexes;
 use crate::ops::libraries::{self, EditError};
 use crate::sys::headroom;
 use crate::telemetry::totals::Total;
@@ -136,6 +137,9 @@ impl Batch<'_> {
             && let Some(original) = unalias(&self.env.thread.node, self.session, args)
         {
             return self.apply_one(&Request::alone(original.as_args()), original.as_args(), replies, edits);
+        }
+        if request.spec.is_none() && indexes::import::skip_foreign(args) {
+            return Ok(false);
         }
         if let Some(edit) = Edit::parse(args) {
             let node = &self.env.thread.node;

@@ -392,6 +392,8 @@ fn run_on_databases(
     {
         thread.tap.log_writes();
         indexes::clear(node, flushed);
+    } else if cx.sees_expired && node.in_cluster() {
+        indexes::import::note_flush(node, flushed);
     }
 }
 

@@ -1,20 +1,31 @@
-//! Creates and drops search indexes, and says when they may grow.
+//! Changes the definitions of search indexes, and says when indexes may grow.
 //!
 //! A standalone node stores the definitions with its keys: a change goes to the append log and to its replicas. In a cluster they
 //! are part of the topology, which each node's engine follows.
 
+pub(crate) mod import;
+
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use nuthatch_cluster::internal::{Property, TopologyChange, property};
+use nuthatch_cluster::topology::{ClusterVersion, Rejected};
 use nuthatch_engine::internal::record;
-use nuthatch_search::{Definitions, Error, Growth, Schema};
+use nuthatch_search::{Definitions, Edit, Error, Growth, Schema};
 
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
-use crate::state::search::of_topology;
+use crate::state::search::{of_topology, stored_in};
 use crate::sys::headroom;
 use crate::sys::memory::BUDGET;
+
+/// How often a change is proposed while other changes of the same names come first.
+const ATTEMPTS_MAX: usize = 64;
+
+/// Each takes up to two of the 1,024 changes that a proposal may have.
+const NAMES_PER_PROPOSAL: usize = 256;
 
 /// Who asks for a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,25 +56,15 @@ pub(crate) fn has_capacity(node: &Node, db: usize, growth: Growth) -> bool {
         && (own_limit == 0 || node.engine.estimate_memory(db) <= extended(own_limit))
 }
 
-/// Creates an index on a standalone node. The caller holds its execution guard, so that no snapshot begins meanwhile.
-pub(crate) fn create(node: &Node, db: usize, schema: Arc<Schema>, author: Author) -> Result<(), Error> {
+/// Changes the definitions of a standalone node. The caller holds its execution guard, so that no snapshot begins meanwhile.
+pub(crate) fn apply(node: &Node, db: usize, edit: &Edit, author: Author) -> Result<(), Error> {
     node.engine.change_definitions(|all| {
         match author {
-            Author::Client => all.create(db, Arc::clone(&schema))?,
-            Author::Primary => all.insert(db, Arc::clone(&schema)),
+            Author::Client => edit.apply(all, db)?,
+            Author::Primary => edit.replay(all, db)?,
         }
         log(node, all, author);
-        send_creation(node, db, &schema);
-        Ok(())
-    })
-}
-
-/// The same for dropping one.
-pub(crate) fn remove(node: &Node, db: usize, name: &[u8], author: Author) -> Result<(), Error> {
-    node.engine.change_definitions(|all| {
-        all.remove(db, name)?;
-        log(node, all, author);
-        send_removal(node, db, name);
+        send(node, db, edit);
         Ok(())
     })
 }
@@ -95,67 +96,105 @@ fn log(node: &Node, all: &Definitions, author: Author) {
     }
 }
 
-fn send_creation(node: &Node, db: usize, schema: &Schema) {
+fn send(node: &Node, db: usize, edit: &Edit) {
     if node.effects.feed.is_on() {
-        let arguments = schema.arguments();
-        let words: Vec<_> = [&b"FT.CREATE"[..]].into_iter().chain(arguments.as_args().iter()).collect();
-        node.effects.feed.say(db, &words);
+        node.effects.feed.say(db, &Vec::from_iter(edit.command().as_args().iter()));
     }
 }
 
-fn send_removal(node: &Node, db: usize, name: &[u8]) {
-    if node.effects.feed.is_on() {
-        node.effects.feed.say(db, &[b"FT.DROPINDEX", name]);
-    }
+fn check_version(cluster: &MetadataHandle, needed: ClusterVersion) -> Result<(), String> {
+    let current = cluster.topology().version();
+    if current < needed { Err(Rejected::VersionTooLow { needed, current }.to_string()) } else { Ok(()) }
 }
 
-/// The change that creates an index in a cluster.
-pub(crate) fn creation(db: usize, schema: &Schema) -> TopologyChange {
-    Property::SearchIndex(db, schema.encoded_name().to_owned(), Some(schema.encode().to_owned())).into()
-}
-
-pub(crate) fn removal(db: usize, schema: &Schema) -> TopologyChange {
-    Property::SearchIndex(db, schema.encoded_name().to_owned(), None).into()
-}
-
-/// The definitions in `own` that `other` does not have in the same form.
-fn difference<'a>(
-    own: &'a Definitions,
-    other: &'a Definitions,
-) -> impl Iterator<Item = (usize, &'a Arc<Schema>)> {
-    own.iter().filter(|&(db, schema)| other.get(db, schema.name()) != Some(schema))
-}
-
-/// Commits changes of indexes, and waits until the members that can be reached have them. The error is the reply.
-pub(crate) async fn commit(
+/// Commits a client's edit in a cluster. The error is the reply.
+pub(crate) async fn propose(
     node: &Node,
     cluster: &MetadataHandle,
-    changes: Vec<TopologyChange>,
+    db: usize,
+    edit: &Edit,
 ) -> Result<(), String> {
-    if changes.is_empty() {
-        return Ok(());
+    if !matches!(edit, Edit::Create(_) | Edit::Drop { .. }) {
+        check_version(cluster, ClusterVersion::V7)?;
     }
-    // The leader would drop a premature proposal without an answer.
-    if let Some(Err(rejected)) = cluster.topology().rehearse_changes(&changes[..1]).pop() {
-        return Err(rejected.to_string());
+    // On an outdated topology, this edit could seem to change nothing.
+    if let Edit::UpdateAlias { .. } = edit {
+        cluster.commit(vec![Property::Barrier.into()]).await.map_err(|error| error.to_string())?;
     }
-    cluster.commit(changes).await.map_err(|error| error.to_string())?;
-    refresh(node);
-    cluster.await_members().await;
-    Ok(())
+    update(node, cluster, |all| edit.apply(all, db)).await.map_err(|error| error.to_string())
 }
 
 /// Makes a cluster's indexes those that `change` leaves.
 pub(crate) async fn replace(
     node: &Node,
     cluster: &MetadataHandle,
-    change: impl FnOnce(&mut Definitions),
-) -> Result<(), String> {
-    let old = of_topology(&cluster.topology());
-    let mut new = old.clone();
-    change(&mut new);
-    commit(node, cluster, difference(&old, &new).map(|(db, schema)| removal(db, schema)).collect()).await?;
-    commit(node, cluster, difference(&new, &old).map(|(db, schema)| creation(db, schema)).collect()).await
+    mut change: impl FnMut(&mut Definitions),
+) -> Result<(), ProposeError> {
+    update(node, cluster, |all| {
+        change(all);
+        Ok(())
+    })
+    .await
+}
+
+/// Commits the result of `change`, and waits until the members that can be reached have it.
+async fn update(
+    node: &Node,
+    cluster: &MetadataHandle,
+    mut change: impl FnMut(&mut Definitions) -> Result<(), Error>,
+) -> Result<(), ProposeError> {
+    'attempts: for _ in 0..ATTEMPTS_MAX {
+        let topology = cluster.topology();
+        let old = stored_in(&topology);
+        let mut new = old.clone();
+        new.remove_dangling_aliases();
+        change(&mut new).map_err(|error| ProposeError::Rejected(error.to_string()))?;
+        if new == old {
+            return Ok(());
+        }
+        // The leader would drop a premature proposal without an answer.
+        let needed = if new.aliases().next().is_some() { ClusterVersion::V7 } else { ClusterVersion::V6 };
+        check_version(cluster, needed).map_err(ProposeError::Rejected)?;
+        for changes in proposals(&old, &new, topology.version()) {
+            match cluster.commit(changes).await {
+                Err(ProposeError::Rejected(_)) if cluster.topology().changed() != topology.changed() => {
+                    continue 'attempts;
+                }
+                outcome => outcome?,
+            };
+        }
+        refresh(node);
+        cluster.await_members().await;
+        return Ok(());
+    }
+    Err(ProposeError::Busy)
+}
+
+/// The proposals that turn `old` into `new`. From cluster version 7 on there is one, unless it would be too long.
+fn proposals(old: &Definitions, new: &Definitions, version: ClusterVersion) -> Vec<Vec<TopologyChange>> {
+    fn keyed((db, text): (usize, &str)) -> ((usize, &str), &str) {
+        ((db, text.split(' ').nth(1).unwrap_or_default()), text)
+    }
+    let [before, after] = [old, new].map(|all| BTreeMap::from_iter(all.texts().map(keyed)));
+    let has_conditions = version >= ClusterVersion::V7;
+    let set = |(db, name): (usize, &str), text: Option<&str>| {
+        let expected = before.get(&(db, name)).filter(|_| has_conditions);
+        let condition = expected.map(|&text| Property::SearchCondition(db, name.to_owned(), text.to_owned()));
+        let change = Property::SearchIndex(db, name.to_owned(), text.map(str::to_owned));
+        Vec::from_iter(condition.into_iter().chain([change]).map(TopologyChange::from))
+    };
+    // An alias is removed before its index, and added after it.
+    let mut phases = [Vec::new(), Vec::new()];
+    for (key, text) in old.texts().rev().map(keyed) {
+        if after.get(&key).is_none_or(|&next| next != text && !has_conditions) {
+            phases[0].push(set(key, None));
+        }
+    }
+    for (key, text) in new.texts().map(keyed).filter(|(key, text)| before.get(key) != Some(text)) {
+        // Without a condition, an earlier proposal must have freed the name.
+        phases[usize::from(!has_conditions)].push(set(key, Some(text)));
+    }
+    phases.iter().flat_map(|phase| phase.chunks(NAMES_PER_PROPOSAL)).map(<[_]>::concat).collect()
 }
 
 /// Gives a cluster node's engine the indexes of the topology.
@@ -166,22 +205,25 @@ pub(crate) fn refresh(node: &Node) {
         let topology = cluster.topology();
         // The two are in different orders.
         let mut wanted = Vec::from_iter(property::search_indexes(&topology));
-        let mut present = Vec::from_iter(all.iter().map(|(db, schema)| (db, schema.encode())));
+        let mut present = Vec::from_iter(all.texts());
         wanted.sort_unstable();
         present.sort_unstable();
         if wanted == present {
             return;
         }
         let next = of_topology(&topology);
-        for (db, schema) in difference(all, &next) {
-            send_removal(node, db, schema.name());
-        }
-        for (db, schema) in difference(&next, all) {
-            send_creation(node, db, schema);
+        for (db, edit) in Edit::between(all, &next) {
+            send(node, db, &edit);
         }
         *all = next;
         node.activity.note();
     });
+}
+
+/// Whether a name now stands for another index than `former`.
+pub(crate) fn has_moved(node: &Node, db: usize, name: &[u8], former: &Schema) -> bool {
+    refresh(node);
+    node.engine.index(db, name).is_some_and(|index| index.schema().name() != former.name())
 }
 
 /// Keeps the indexes of a cluster node without clients up to date.

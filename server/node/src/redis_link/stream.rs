@@ -22,10 +22,12 @@ use super::handshake::Position;
 use super::pulse::{Beat, Pulse};
 use super::wire::{Broken, Wire};
 use super::{Resigned, slots_of};
+use crate::cluster::metadata::propose::ProposeError;
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::{READ_LEN, Thread};
 use crate::dispatch::{Batch, Window};
 use crate::effects::Effects;
+use crate::ops::indexes;
 use crate::ops::libraries::{self, EditError};
 use crate::state::Node;
 use crate::state::role::Phase;
@@ -52,6 +54,9 @@ pub(super) enum Over {
     /// The cluster does not take the primary's function libraries.
     #[error("cannot import the function libraries: {0}")]
     Libraries(EditError),
+    /// The cluster has not decided on the primary's search indexes.
+    #[error("cannot import the search indexes: {0}")]
+    Indexes(ProposeError),
     /// It takes nothing in any more.
     #[error(transparent)]
     Resigned(#[from] Resigned),
@@ -85,6 +90,14 @@ pub(super) fn propose_edits(node: &Node, wire: &mut Wire<'_>, place: &mut Place)
         place.edits.pop_front();
     }
     Ok(())
+}
+
+/// The same for the search indexes.
+pub(super) fn propose_indexes(node: &Node, wire: &mut Wire<'_>) -> Result<(), Over> {
+    let Some(cluster) = node.cluster.as_ref().filter(|_| !node.role.index_edits.lock().is_empty()) else {
+        return Ok(());
+    };
+    wire.finish(indexes::import::commit(node, cluster))?.map_err(Over::Indexes)
 }
 
 /// Follows the stream until that ends; `place` says where it is.
@@ -256,6 +269,9 @@ impl Reading<'_, '_, '_> {
             applied.inspect_err(|_| effects.feed.stop_relaying())?
         };
         wire.connection.consume(start - from);
+        place.edits.extend(applied.edits);
+        // Before the offset shows, because an operator then stops the import.
+        propose_indexes(&thread.node, wire)?;
         let left = wire.connection.unused().len() as u64;
         thread.node.role.note(Phase::Connected, |standing| {
             standing.heard = Some(clock::now());
@@ -263,7 +279,6 @@ impl Reading<'_, '_, '_> {
             standing.read = place.position.offset + open.len + left;
             standing.passed_over += applied.passed_over;
         });
-        place.edits.extend(applied.edits);
         propose_edits(&thread.node, wire, place)?;
         if left > thread.node.config.settings().query_buffer_limit {
             return Err(Over::TooLong);

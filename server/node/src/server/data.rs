@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::StartError;
 use crate::effects::disk::ownership::SharedFile;
+use crate::ops::indexes;
 use crate::ops::save::{self, Purpose};
 use crate::ops::{self, append_log, libraries};
 use crate::state::Node;
@@ -92,6 +93,7 @@ fn load(node: &Node) -> Result<(), StartError> {
     let renames = &node.config.declared().renames;
     node.effects.feed.resize_backlog(settings.replication.backlog);
     let source = load::load(&node.engine, &node.effects, &settings, renames, &node.persistence.loading)?;
+    indexes::import::log_foreign(&node.engine.take_skipped_indexes().foreign);
     if let Some(Source { loaded, .. }) = &source {
         let elapsed_ms = began.elapsed().as_millis();
         tracing::info!(keys = loaded.keys, expired = loaded.expired, elapsed_ms, "DB loaded from disk");

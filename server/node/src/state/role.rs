@@ -73,6 +73,10 @@ pub(crate) struct Role {
     primary_replid: Mutex<String>,
     /// A snapshot is being loaded beside the data that is served (`repl-diskless-load swapdb`).
     pub(crate) is_loading_aside: AtomicBool,
+    /// The search indexes have not been complete since the node last loaded or copied its data.
+    pub(crate) awaits_indexes: AtomicBool,
+    /// The primary's edits of search indexes that the cluster has yet to commit, each with its database.
+    pub(crate) index_edits: Mutex<Vec<(usize, nuthatch_search::Edit)>>,
 }
 
 impl Role {
@@ -88,6 +92,8 @@ impl Role {
             standing: Mutex::default(),
             primary_replid: Mutex::new(replid),
             is_loading_aside: AtomicBool::new(false),
+            awaits_indexes: AtomicBool::new(true),
+            index_edits: Mutex::default(),
         }
     }
 

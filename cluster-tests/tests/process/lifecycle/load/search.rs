@@ -44,8 +44,12 @@ fn complete(index: &str) -> String {
 impl SearchLoad {
     pub(crate) fn start(deployment: &Deployment, step: usize) -> Self {
         let index = format!("search{step}");
-        let schema = "SCHEMA v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
-        deployment.primary(0).server.ok(&format!("FT.CREATE {index} PREFIX 1 {index}: {schema}"));
+        // The queries need both the added field and the alias.
+        deployment.primary(0).server.run_all(&[
+            &format!("FT.CREATE {index}-1 PREFIX 1 {index}: SCHEMA t TAG"),
+            &format!("FT.ALTER {index}-1 SCHEMA ADD v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2"),
+            &format!("FT.ALIASADD {index} {index}-1"),
+        ]);
         for number in 0..DOCUMENTS {
             let owner = &deployment.owner(TAGS[number % TAGS.len()]).server;
             owner.run(&format!("HSET {} v {}", key(&index, number), char::from(b'a' + number as u8)));

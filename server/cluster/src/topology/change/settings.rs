@@ -7,7 +7,7 @@ use nuthatch_proto::ids::{Incarnation, NodeId};
 
 use super::super::node::{Node, NodeState, Role};
 use super::super::property::codec::read::recovered_in;
-use super::super::property::codec::{is_scoped, is_search_index};
+use super::super::property::codec::{is_scoped, is_search_condition, is_search_index};
 use super::super::{FAILOVER_TIMEOUT, MAX_NODES, MAX_SETTINGS, Rejected, Topology};
 
 /// The longest name of a setting.
@@ -78,7 +78,7 @@ impl Topology {
         if key == FAILOVER_TIMEOUT {
             self.keep_former_timeout(value)?;
         }
-        let Some(value) = value else {
+        let Some(value) = value.filter(|_| !is_search_condition(key)) else {
             self.settings.remove(key);
             return Ok(());
         };

@@ -16,6 +16,7 @@ use crate::standby::frame::SEEDS_MAX;
 use crate::standby::pair::{PAIR, Pair, SEEDS};
 use crate::topology::change::MAX_VALUE;
 use crate::topology::ports::PortKind;
+use crate::topology::rejected::Refusal;
 use crate::topology::{ClusterVersion, DATABASES, Rejected, Topology};
 
 const HISTORY: &str = "standby-history";
@@ -26,6 +27,7 @@ const PARTIAL_IMPORT: &str = "import-part";
 const CONFIGURED: &str = "configured";
 const SHARED: &str = "shared";
 const SEARCH_INDEX: &str = "search-index";
+const SEARCH_CONDITION: &str = "search-condition";
 const ROLLED_BACK: &str = "metadata-rolled-back";
 const REGISTER: &str = "debug-metadata";
 const BARRIER: &str = "barrier";
@@ -76,6 +78,10 @@ pub(crate) fn is_search_index(key: &str) -> bool {
     after(SEARCH_INDEX, key).is_some()
 }
 
+pub(crate) fn is_search_condition(key: &str) -> bool {
+    after(SEARCH_CONDITION, key).is_some()
+}
+
 /// The setting's name, and its value unless it is removed.
 pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
     fn text(value: &Option<impl ToString>) -> Option<String> {
@@ -121,6 +127,9 @@ pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
         Property::SearchIndex(db, name, definition) => {
             (format!("{SEARCH_INDEX} {db} {name}"), definition.clone())
         }
+        Property::SearchCondition(db, name, definition) => {
+            (format!("{SEARCH_CONDITION} {db} {name}"), Some(definition.clone()))
+        }
         Property::RolledBack(index) => (ROLLED_BACK.to_owned(), text(index)),
         Property::DebugRegister(value) => (REGISTER.to_owned(), Some(value.clone())),
         Property::Barrier => (BARRIER.to_owned(), None),
@@ -155,6 +164,9 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
         ),
         (SEARCH_INDEX, _) => {
             Property::SearchIndex(id.parse().ok()?, name.to_owned(), value.map(str::to_owned))
+        }
+        (SEARCH_CONDITION, _) => {
+            Property::SearchCondition(id.parse().ok()?, name.to_owned(), value?.to_owned())
         }
         (ROLLED_BACK, _) => Property::RolledBack(value.and_then(log_index)),
         (REGISTER, _) => Property::DebugRegister(value?.to_owned()),
@@ -237,6 +249,7 @@ fn order_text(order: Order) -> String {
 /// The cluster version that a setting needs if it is not an option and did not decode.
 pub(crate) fn min_version(key: &str) -> ClusterVersion {
     match key {
+        _ if is_search_condition(key) => ClusterVersion::V7,
         _ if is_search_index(key) => ClusterVersion::V6,
         HISTORY => ClusterVersion::V5,
         _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS) || rest.ends_with(RECOVERED)) => {
@@ -281,10 +294,27 @@ impl Topology {
         self.set_config(&key, value.as_deref())
     }
 
-    /// Whether the change defines a search index whose name is taken.
-    pub(in crate::topology) fn is_replaced_index(&self, change: &TopologyChange) -> bool {
-        let TopologyChange::Set(property @ Property::SearchIndex(.., Some(_))) = change else { return false };
-        self.settings.contains_key(&encode(property).0)
+    /// Refuses changes of search indexes that were computed from other definitions than the present ones.
+    pub(in crate::topology) fn check_search_indexes(
+        &self,
+        changes: &[TopologyChange],
+    ) -> Result<(), Refusal> {
+        let stored = |db: &usize, name: &str| self.setting(&format!("{SEARCH_INDEX} {db} {name}"));
+        let mut checked = None;
+        for change in changes {
+            if let TopologyChange::Set(Property::SearchCondition(db, name, expected)) = change {
+                if stored(db, name) != Some(expected.as_str()) {
+                    return Err(Refusal::IndexChanged);
+                }
+                checked = Some((db, name));
+            } else if let TopologyChange::Set(Property::SearchIndex(db, name, Some(_))) = change
+                && checked != Some((db, name))
+                && stored(db, name).is_some()
+            {
+                return Err(Refusal::IndexExists);
+            }
+        }
+        Ok(())
     }
 
     /// Stores [`Property::Recovered`]. It cannot be refused, because it does not count against the limit of settings.

@@ -50,6 +50,7 @@ fn fixtures() -> Vec<(Property, String, Option<String>)> {
             Property::SearchIndex(0, "i".into(), Some("1 i SCHEMA t TAG".into())),
             "search-index 0 i=1 i SCHEMA t TAG",
         ),
+        (Property::SearchCondition(0, "i".into(), "2 i ALIAS j".into()), "search-condition 0 i=2 i ALIAS j"),
         (Property::RolledBack(Some(LogIndex(8))), "metadata-rolled-back=8"),
         (Property::DebugRegister("x".into()), "debug-metadata=x"),
         (Property::Barrier, "barrier"),
@@ -66,7 +67,7 @@ fn proposal(change: TopologyChange) -> Proposal {
 
 #[test]
 fn each_property_is_sent_gated_and_stored_as_its_setting() {
-    let topology = alone().at_version(ClusterVersion::V6);
+    let topology = alone().at_version(ClusterVersion::V7);
     for (property, key, value) in fixtures() {
         let typed = TopologyChange::Set(property);
         let setting = TopologyChange::Config { key, value };

@@ -50,9 +50,7 @@ impl Topology {
     fn apply_checked(&self, index: LogIndex, changes: &[TopologyChange]) -> Result<Self, Refusal> {
         self.check_revision(changes)?;
         changes.iter().try_for_each(|change| self.check_pair(change))?;
-        if changes.iter().any(|change| self.is_replaced_index(change)) {
-            return Err(Refusal::IndexExists);
-        }
+        self.check_search_indexes(changes)?;
         let next = self.apply_all(index, changes)?;
         next.check_layout()?;
         Ok(next)

@@ -108,7 +108,7 @@ fn what_cannot_be_imported_is_named() {
     let cases: [(&[u8], &str); 3] = [
         (b"\x07\x01k\x81\x6e\x5a\x28\x99\xf9\x6d\xac\x01", "Valkey's format (the key 'k', type bloomfltr)"),
         (b"\x07\x01k\x81\x30\x16\xe5\xa2\x89\xbe\xf8\x09", "(the key 'k', type MBbloom--, version 9)"),
-        (b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0\x02\x02\x01\x02\x01", "global state of type ft_index0"),
+        (b"\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd4\x02\x02\x01\x02\x01", "global state of type ft_index1"),
     ];
     for (item, expected) in cases {
         let error =

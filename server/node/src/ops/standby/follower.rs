@@ -256,7 +256,7 @@ impl Follower {
     async fn set_indexes(&self, text: &[u8]) -> io::Result<()> {
         let wanted = self.node.engine.decode_definitions(text).map_err(io::Error::other)?;
         if self.cluster.topology().pair() == self.pair {
-            indexes::replace(&self.node, &self.cluster, |all| *all = wanted)
+            indexes::replace(&self.node, &self.cluster, |all| all.clone_from(&wanted))
                 .await
                 .map_err(io::Error::other)?;
         }

@@ -10,11 +10,15 @@ use std::io::Read;
 use super::super::opcode;
 use super::LoadError;
 use super::tape::Tape;
+use crate::format::foreign_search::{ForeignSearch, Token};
 use crate::format::rdb::module::{TypeId, tag};
+use crate::format::rdb::read::Reader;
 use crate::format::rdb::{kind, printable};
 
-/// The search module, which comes with Redis, writes global state of these types even if unused. It is then only zeros.
-const BUNDLED_TYPES: [&str; 2] = ["ft_index0", "scdtype00"];
+/// In the state of a search module, longer strings are not examined for names.
+const SEARCH_TEXT_MAX: u64 = 64 << 10;
+/// Nor is more than this of the state of Redis's module, which is held as a whole.
+const SEARCH_STATE_MAX: usize = 4 << 20;
 
 /// The tags of an array's elements.
 mod element {
@@ -35,13 +39,18 @@ impl<R: Read> Tape<R> {
     }
 
     /// Passes over what stands beside the keys, or says that it may not be missing. Returns whether it held anything.
-    pub(super) fn beside(&mut self, code: u8, may_miss: bool) -> Result<bool, LoadError> {
+    pub(super) fn beside(
+        &mut self,
+        code: u8,
+        may_miss: bool,
+        search: &mut ForeignSearch,
+    ) -> Result<bool, LoadError> {
         let (what, place) = match code {
             opcode::MODULE_AUX => {
                 let id = TypeId(self.length()?);
                 self.lengths(2)?;
-                let (name, is_blank) = (id.name(), self.module_fields(Self::pass)?);
-                if id.kind().is_some() || (is_blank && BUNDLED_TYPES.contains(&name.as_str())) {
+                let name = id.name();
+                if self.pass_module_state(id, search)? {
                     return Ok(false);
                 }
                 ("the data of a module", format!("global state of type {name}"))
@@ -58,6 +67,57 @@ impl<R: Read> Tape<R> {
             }
         };
         if may_miss { Ok(true) } else { Err(LoadError::Unknown { what, place }) }
+    }
+
+    /// Skips a module's global state, and notes the search definitions in it. Returns whether the keys are complete without it.
+    fn pass_module_state(&mut self, id: TypeId, search: &mut ForeignSearch) -> Result<bool, LoadError> {
+        match id.name().as_str() {
+            "ft_index0" => {
+                let mut tokens = Vec::new();
+                let mut bytes = 0;
+                while let Some(token) = self.token()? {
+                    bytes += size_of::<Token>() + if let Token::Text(text) = &token { text.len() } else { 0 };
+                    if bytes <= SEARCH_STATE_MAX {
+                        tokens.push(token);
+                    }
+                }
+                search.note_redis_state(&tokens, id.version());
+            }
+            "Vk-Search" => {
+                while let Some(token) = self.token()? {
+                    if let Token::Text(message) = token {
+                        search.note_valkey_message(&message);
+                    }
+                }
+            }
+            "scdtype00" => {
+                if !self.module_fields(Self::pass)? {
+                    search.add("dictionaries for spell checks".to_owned());
+                }
+            }
+            _ => return self.module_fields(Self::pass).map(|_| id.kind().is_some()),
+        }
+        Ok(true)
+    }
+
+    /// A module's next field. A string that is long or malformed counts as empty.
+    fn token(&mut self) -> Result<Option<Token>, LoadError> {
+        let tag = self.length()?;
+        self.forget();
+        Ok(Some(match tag {
+            tag::END => return Ok(None),
+            tag::SIGNED | tag::UNSIGNED => Token::Integer(self.length()?),
+            tag::FLOAT => self.pass(4).map(|()| Token::Float)?,
+            tag::DOUBLE => self.pass(8).map(|()| Token::Float)?,
+            tag::STRING => {
+                match self.string_length()? {
+                    len @ ..=SEARCH_TEXT_MAX => _ = self.hold(len)?,
+                    len => self.pass(len)?,
+                }
+                Token::Text(Reader::new(&self.held).string().unwrap_or_default().into_owned())
+            }
+            _ => return Err(self.damaged()),
+        }))
     }
 
     /// Skips an array if allowed, and otherwise names it.

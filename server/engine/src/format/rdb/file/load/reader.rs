@@ -11,6 +11,7 @@ use nuthatch_proto::ids::Timestamp;
 use super::LoadError;
 use super::streamed::{Purpose, Streamed};
 use super::tape::Tape;
+use crate::format::foreign_search::ForeignSearch;
 use crate::format::libraries::Libraries;
 use crate::format::rdb::file::opcode;
 use crate::format::rdb::format::Format;
@@ -34,6 +35,7 @@ pub struct RdbReader<R> {
     skip_unsupported: bool,
     skipped: u64,
     libraries: Libraries,
+    foreign_search: ForeignSearch,
     finished: bool,
 }
 
@@ -152,6 +154,7 @@ impl<R: Read> RdbReader<R> {
             skip_unsupported: false,
             skipped: 0,
             libraries: Libraries::default(),
+            foreign_search: ForeignSearch::default(),
             finished: false,
         })
     }
@@ -169,6 +172,12 @@ impl<R: Read> RdbReader<R> {
     /// The function libraries that were read so far.
     pub fn libraries(&self) -> &Libraries {
         &self.libraries
+    }
+
+    /// The search definitions of Redis or Valkey that were skipped so far.
+    #[doc(hidden)]
+    pub fn foreign_search(&self) -> &ForeignSearch {
+        &self.foreign_search
     }
 
     /// The value of an auxiliary field in the header, such as `redis-ver`.
@@ -239,7 +248,8 @@ impl<R: Read> RdbReader<R> {
                 }
                 opcode::FUNCTION => self.read_library()?,
                 code @ (opcode::FUNCTION_EARLY | opcode::MODULE_AUX | opcode::SLOT_IMPORT) => {
-                    self.skipped += u64::from(tape.beside(code, self.skip_unsupported)?);
+                    self.skipped +=
+                        u64::from(tape.beside(code, self.skip_unsupported, &mut self.foreign_search)?);
                 }
                 kind => {
                     if self.read_key(kind, has_metadata)? {
