@@ -89,10 +89,10 @@ impl Summary {
         Ok(all)
     }
 
-    /// The reply to `FT.INFO`.
+    /// The reply to `FT.INFO`. node-redis 4 reads the entries up to `stopwords_list` by position, so add new ones last.
     pub fn write(self, schema: &Schema, reply: &mut ReplyWriter<'_>) {
         let custom = if let Stopwords::Custom(words) = &schema.stopwords { Some(words) } else { None };
-        reply.map(10 + usize::from(custom.is_some()));
+        reply.map(25 + usize::from(custom.is_some()));
         reply.simple("index_name");
         reply.bulk(schema.name());
         reply.simple("index_options");
@@ -109,13 +109,32 @@ impl Summary {
             write_field(field, reply);
         }
         write_count("num_docs", self.documents, reply);
+        write_zeros(&["max_doc_id", "num_terms", "num_records", "inverted_sz_mb"], reply);
+        write_number("vector_index_sz_mb", self.vector_bytes as f64 / f64::from(1 << 20), reply);
+        write_zeros(&["total_inverted_index_blocks", "offset_vectors_sz_mb", "doc_table_size_mb"], reply);
+        write_zeros(&["sortable_values_size_mb", "key_table_size_mb", "records_per_doc_avg"], reply);
+        write_zeros(&["bytes_per_record_avg", "offsets_per_term_avg", "offset_bits_per_record_avg"], reply);
         write_count("hash_indexing_failures", self.failures, reply);
         write_count("indexing", usize::from(self.unread_slots > 0), reply);
         write_number("percent_indexed", 1.0 - self.unread_slots as f64 / f64::from(SLOT_COUNT), reply);
-        write_number("vector_index_sz_mb", self.vector_bytes as f64 / f64::from(1 << 20), reply);
-        write_number("total_index_memory_sz_mb", self.bytes as f64 / f64::from(1 << 20), reply);
+        for name in ["gc_stats", "cursor_stats"] {
+            reply.simple(name);
+            reply.map(0);
+        }
         if let Some(words) = custom {
             write_list("stopwords_list", words, reply);
+        }
+        write_number("total_index_memory_sz_mb", self.bytes as f64 / f64::from(1 << 20), reply);
+    }
+}
+
+/// Statistics of Redis's own structures, which clients expect. Sizes and averages are doubles there.
+fn write_zeros(names: &[&str], reply: &mut ReplyWriter<'_>) {
+    for name in names {
+        if name.ends_with("_mb") || name.ends_with("_avg") {
+            write_number(name, 0.0, reply);
+        } else {
+            write_count(name, 0, reply);
         }
     }
 }

@@ -32,14 +32,21 @@ pub(crate) enum SortKey {
     Ascending(Vec<u8>),
     Descending(Reverse<Vec<u8>>),
     Missing,
+    /// The place by several values.
+    List(Vec<Self>),
 }
 
 impl SortKey {
     /// About its memory.
     pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.heap_bytes()
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
         match self {
-            Self::Ascending(text) | Self::Descending(Reverse(text)) => size_of::<Self>() + text.len(),
-            Self::Unknown | Self::Number(_) | Self::Missing => size_of::<Self>(),
+            Self::Ascending(text) | Self::Descending(Reverse(text)) => text.len(),
+            Self::List(keys) => keys.iter().map(Self::bytes).sum(),
+            Self::Unknown | Self::Number(_) | Self::Missing => 0,
         }
     }
 
@@ -84,13 +91,17 @@ impl Value {
     }
 }
 
-/// An integer in full, and any other number like C's `%.12g`.
+/// An integer of 64 bits in full, and any other number like C's `%.12g`.
 pub(crate) fn format_number(number: f64) -> String {
     if number.is_nan() {
         return "nan".to_owned();
     }
-    if number.is_infinite() || (number.fract() == 0.0 && number.abs() < 1e18) {
-        return (number + 0.0).to_string();
+    if number.is_infinite() {
+        return number.to_string();
+    }
+    // A double's own text would end in zeros after 17 digits.
+    if number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number) {
+        return (number as i64).to_string();
     }
     let scientific = format!("{number:.11e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or_default();

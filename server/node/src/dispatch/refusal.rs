@@ -93,6 +93,8 @@ pub(super) enum Refusal {
         "ERR On the proxy port a transaction cannot both change the connection and use keys; send the connection's commands before MULTI"
     )]
     MixedTransaction,
+    #[error("ERR In a cluster a transaction cannot change a search index; send that command before MULTI")]
+    IndexInTransaction,
     #[error("ERR This command is not available on the proxy port; send it to a node's own port")]
     NotOnProxy,
     #[error("ERR The proxy port needs cluster version 4; upgrade all nodes and check cluster-max-version")]

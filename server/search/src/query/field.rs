@@ -13,6 +13,8 @@ use crate::words::{keyword, parse_number};
 
 const VECTORS_MAX: usize = 32;
 const TAGS_MAX: usize = 65_536;
+/// Clients match its beginning, which is Redis's.
+const EMPTY_NOT_INDEXED: &str = "Use `INDEXEMPTY` in field creation to search for empty strings";
 
 impl Parser<'_> {
     /// The field whose `@` was just consumed. Dialect 1 allows an unknown one, which matches nothing.
@@ -77,9 +79,19 @@ impl Parser<'_> {
         fields.sort_unstable();
         fields.dedup();
         let outer = std::mem::replace(&mut self.scope, fields.into());
-        let node = self.operand();
+        let first_leaf = self.leaves.len();
+        let node = self.operand()?;
         self.scope = outer;
-        node
+        if self.leaves[first_leaf..].iter().any(|leaf| self.lacks_index_empty(leaf)) {
+            return invalid(EMPTY_NOT_INDEXED);
+        }
+        Ok(node)
+    }
+
+    /// Whether the leaf is `""`, and none of its fields indexes empty strings.
+    fn lacks_index_empty(&self, leaf: &Leaf) -> bool {
+        matches!(&leaf.patterns[..], [.., Pattern::Exact(word)] if word.is_empty())
+            && !leaf.fields.iter().any(|&field| self.has(field, Options::INDEXEMPTY))
     }
 
     /// What follows `ismissing(`.
@@ -105,7 +117,7 @@ impl Parser<'_> {
             if let Pattern::Exact(tag) | Pattern::Glob(tag) = &mut pattern {
                 self.count_term(tag)?;
                 if tag.is_empty() && !self.has(field, Options::INDEXEMPTY) {
-                    return invalid("Use INDEXEMPTY in the field's definition to search for empty strings");
+                    return invalid(EMPTY_NOT_INDEXED);
                 }
                 if !self.has(field, Options::CASESENSITIVE) {
                     text::make_lowercase(tag);

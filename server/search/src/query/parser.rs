@@ -1,7 +1,7 @@
 //! The query syntax: operators, words and attributes. [`super::field`] has the conditions on a single field.
 //!
 //! In dialect 2, `a b | c` is `(a b) | c`, and `-` or `@field:` applies to one word. In dialect 1, `|` binds tighter than
-//! the intersection, but a run of words is one operand.
+//! the intersection, but a run of words is one operand. Single quotes enclose a phrase only in dialect 2.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub(super) struct Parser<'a> {
     pub(super) syntax: &'a Syntax<'a>,
     /// The text fields that words are looked for in.
     pub(super) scope: Arc<[usize]>,
-    leaves: Vec<Leaf>,
+    pub(super) leaves: Vec<Leaf>,
     pub(super) vectors: Vec<VectorClause>,
     depth: usize,
     operands: usize,
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
             && !text::is_word(self.rest)
             && !OPERATORS.contains(byte)
             && !self.rest.starts_with(b"=>")
-            && !(*byte == b'\'' && rest.contains(byte))
+            && !(*byte == b'\'' && self.syntax.dialect == Dialect::Two && rest.contains(byte))
         {
             self.rest = rest;
         }
@@ -254,7 +254,9 @@ impl<'a> Parser<'a> {
     }
 
     fn term(&mut self) -> Result<Operand> {
-        if let Some(pattern) = self.wildcard()? {
+        // Redis OM for Node sends `(@title:'vitamin w')`, in which `w'` begins no pattern.
+        let is_last_word = self.syntax.dialect == Dialect::One && self.rest.starts_with(b"w')");
+        if !is_last_word && let Some(pattern) = self.wildcard()? {
             return self.text_leaf(vec![glob(&text::lowercase(&pattern))?]);
         }
         if let [quote @ (b'"' | b'\''), rest @ ..] = self.rest {

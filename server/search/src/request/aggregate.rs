@@ -70,6 +70,9 @@ impl Request {
                 .steps
                 .extend(planner.resolve(step, if has_limit { usize::MAX } else { SORTED_BY_DEFAULT })?);
         }
+        if let Some(Step::Limit { count: 0, .. }) = pipeline.steps.last() {
+            count_instead_of_limit(&mut pipeline);
+        }
         let Planner { mut request, grouped } = planner;
         if let Some(Step::Limit { offset, count }) =
             pipeline.steps.iter().find(|step| !matches!(step, Step::Apply(..)))
@@ -83,6 +86,16 @@ impl Request {
         request.output = Output::Table(pipeline);
         Ok(request)
     }
+}
+
+/// A final `LIMIT 0 0` asks only how many rows there are, so their order does not matter.
+fn count_instead_of_limit(pipeline: &mut Pipeline) {
+    pipeline.steps.pop();
+    while let Some(Step::Sort { .. }) = pipeline.steps.last() {
+        pipeline.steps.pop();
+    }
+    pipeline.steps.push(Step::Group { keys: Vec::new(), reducers: vec![Reducer::Count] });
+    pipeline.is_count = true;
 }
 
 fn cursor_options(words: &mut Words<'_>) -> Result<CursorOptions> {

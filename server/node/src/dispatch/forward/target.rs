@@ -114,6 +114,8 @@ fn of_transaction(
         };
         return if queue.specs().all(fits) && !is_watched {
             Ok(Target::Local)
+        } else if queue.specs().any(|spec| is_local(spec) && spec.group == Group::Search) {
+            Err(Refusal::IndexInTransaction)
         } else {
             Err(Refusal::MixedTransaction)
         };
