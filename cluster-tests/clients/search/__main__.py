@@ -1,8 +1,8 @@
 """Runs the libraries that need FT.*, and their own suites, against a standalone server or a cluster's proxy port.
 
-`libraries` is our test of the real libraries. `redisvl` and `redis-om` come from the source packages on PyPI. The
-others are only in git: clone langgraph-redis, langchain-redis and valkey-search into the directory of --checkouts.
-expected.txt lists the tests that fail, each with its reason.
+`libraries` and `node` are our tests of the real libraries for Python and Node.js. `redis-py`, `redisvl` and `redis-om`
+come from the source packages on PyPI. The others are only in git: clone langgraph-redis, langchain-redis and
+valkey-search into the directory of --checkouts. expected.txt lists the tests that fail, each with its reason.
 """
 
 import argparse
@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import zlib
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -28,9 +29,12 @@ PACKAGES = [
 ]
 # Only the suites from git import these.
 MORE_PACKAGES = ["langchain", "langchain-openai", "langmem", "pytest-mock", "python-dotenv", "valkey"]
+NODE_PACKAGES = ["redis-om@0.4.7", "@langchain/redis@1.1.2", "@langchain/core@1.5.1", "redis@4.7.1"]
 MODEL = "Xenova/all-MiniLM-L6-v2"
 TOOLS = CACHE / "search"
 PYTHON = TOOLS / "bin" / "python"
+# Other versions get another directory.
+NODE_TOOLS = TOOLS / f"node-{zlib.crc32(repr(NODE_PACKAGES).encode()):08x}"
 # Its cluster port must lie below the ephemeral ports.
 BASE_PORT = 22400
 
@@ -40,6 +44,7 @@ REDISVL_TESTS = """aggregation async_search_index bulk_operations embedcache fie
     stopwords_integration text_query_weights_integration unf_noindex_integration withsuffixtrie_integration"""
 # For each suite: its source package or checkout, and the tests in it.
 SUITES = {
+    "redis-py": ("redis==8.2.1", ["tests/test_search.py"]),
     "redisvl": ("redisvl==0.30.0", [f"tests/integration/test_{name}.py" for name in REDISVL_TESTS.split()]),
     "redis-om": ("redis-om==1.2.0", ["tests_sync"]),
     "langgraph": ("langgraph-redis", ["tests"]),
@@ -80,7 +85,7 @@ def source_package(requirement):
         pip("download", "--no-binary", name, "--no-deps", "--dest", folder.parent, requirement)
         with tarfile.open(f"{folder}.tar.gz") as archive:
             archive.extractall(folder.parent, filter="data")
-        for library in ("redisvl", "redis_om", "aredis_om"):
+        for library in ("redis", "redisvl", "redis_om", "aredis_om"):
             shutil.rmtree(folder / library, ignore_errors=True)
         if name == "redis-om":
             # Its synchronous tests import from the asynchronous ones, which the package leaves out.
@@ -103,37 +108,57 @@ def start(binary, layout, root):
     return nodes[-1].port + PROXY_OFFSET
 
 
-def expected_failures():
+def expected_failures(suite: str) -> dict[str, list[str]]:
+    """For each pattern of tests, the texts of which a failure must contain one, if there are any."""
     lines = (HERE / "expected.txt").read_text().splitlines()
-    return [line for line in lines if line and not line.startswith("#")]
+    entries = (line.split(" | ") for line in lines if line.startswith(f"{suite} "))
+    return {pattern: texts for pattern, *texts in entries}
+
+
+def run_node(url: str) -> bool:
+    """Returns whether every test passed."""
+    modules = NODE_TOOLS / "node_modules"
+    if not (modules / ".package-lock.json").exists():
+        options = ["--prefix", NODE_TOOLS, "--no-audit", "--no-fund", "--ignore-scripts"]
+        subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
+    env = os.environ | {"NODE_PATH": str(modules), "REDIS_URL": url}
+    command = ["node", "--test-reporter=spec", HERE / "node_libraries.js"]
+    return subprocess.run(command, env=env, timeout=300).returncode == 0
 
 
 def run_pytest(name, folder, tests, env, root):
-    """Returns whether every test that failed is listed."""
+    """Returns whether the tests failed only as listed."""
     report = Path(root, f"{name}.xml")
     options = ["-q", "-o", "addopts=", "-o", "log_cli=false", "-p", "no:cacheprovider"]
     options += ["-o", "asyncio_mode=auto", "-o", "asyncio_default_fixture_loop_scope=function"]
-    options += ["--timeout=120", "--continue-on-collection-errors", f"--junitxml={report}", "--tb=short"]
+    options += ["--timeout=120", "--continue-on-collection-errors", f"--junitxml={report}", "--tb=native"]
     subprocess.run([PYTHON, "-m", "pytest", *options, *tests], cwd=folder, env=env, stdout=subprocess.DEVNULL)
     counts, unexpected = dict.fromkeys(("passed", "skipped", "listed"), 0), 0
+    expected = expected_failures(name)
+    # A failure that is listed with its text must occur, so a suite cannot pass by skipping its tests.
+    missing = set() if "-k" in tests else {pattern for pattern, texts in expected.items() if texts}
     for case in ElementTree.parse(report).iter("testcase"):
         test = f"{name} {case.get('classname')}::{case.get('name')}"
         problem = next((child for child in case if child.tag in ("failure", "error")), None)
+        pattern = next((pattern for pattern in expected if fnmatch.fnmatchcase(test, pattern)), None)
         if problem is None:
             counts["passed" if case.find("skipped") is None else "skipped"] += 1
-        elif any(fnmatch.fnmatchcase(test, pattern) for pattern in expected_failures()):
+        elif pattern and any(text in (problem.text or "") for text in expected[pattern] or [""]):
             counts["listed"] += 1
+            missing.discard(pattern)
         else:
             unexpected += 1
             print(f"FAILED {test}\n{(problem.text or '')[-1500:]}\n")
+    for pattern in sorted(missing):
+        print(f"DID NOT FAIL AS LISTED {pattern}")
     print(f"{name}: {counts}, {unexpected} unexpected")
-    return counts["passed"] > 0 and unexpected == 0
+    return counts["passed"] > 0 and unexpected == 0 and not missing
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("suites", nargs="+", choices=["libraries", "recorded", *SUITES])
+    parser.add_argument("suites", nargs="+", choices=["libraries", "node", "recorded", *SUITES])
     parser.add_argument("--layout", choices=["standalone", "single", "sharded"], default="standalone")
     parser.add_argument("--checkouts", type=Path)
     parser.add_argument("-k", help="selects tests, as in pytest")
@@ -159,6 +184,9 @@ def main():
         }
         for name in arguments.suites:
             call(port, "FLUSHALL")
+            if name == "node":
+                is_passed &= run_node(url)
+                continue
             if name == "recorded":
                 answers = arguments.checkouts / "valkey-search" / "integration" / "compatibility"
                 is_passed &= subprocess.run([PYTHON, HERE / "recorded.py", answers], env=env).returncode == 0
@@ -166,6 +194,8 @@ def main():
             source, tests = SUITES.get(name, ("", ["test_libraries.py"]))
             folder = HERE if not source else source_package(source) if "==" in source else arguments.checkouts / source
             selection = ["-k", arguments.k] if arguments.k else []
+            if name == "redis-py":
+                tests = [*tests, f"--redis-url={url}/0", f"--redis-mod-url={url}"]
             if name in LOCKED:
                 pip("install", "--no-deps", "--target", Path(root, name), *LOCKED[name])
             env["PYTHONPATH"] = f"{HERE / 'stubs'}:{Path(root, name)}"
