@@ -6,11 +6,13 @@ mod issuer;
 pub mod item;
 #[cfg(feature = "rpc")]
 pub mod rpc;
+mod slot_set;
 
 #[cfg(feature = "rpc")]
 pub use crate::generated::standby_messages;
 
 pub use issuer::Issuer;
+pub use slot_set::SlotSet;
 
 /// The current command table.
 pub mod command_table {

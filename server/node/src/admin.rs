@@ -345,6 +345,7 @@ pub(crate) async fn wait(
         | Deferral::Script
         | Deferral::Migrate
         | Deferral::Step
+        | Deferral::Query
         | Deferral::RemoteSearch
         | Deferral::ClusterExec => {}
         Deferral::Flush => {

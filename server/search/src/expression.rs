@@ -52,6 +52,13 @@ impl Expression {
         Ok(Self(parser.operations))
     }
 
+    /// The columns that it reads.
+    pub(crate) fn columns(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().filter_map(
+            |operation| if let Operation::Column(column) = operation { Some(*column) } else { None },
+        )
+    }
+
     pub(crate) fn evaluate(&self, row: &[Value], timer: &Timer<'_>) -> Result<Value> {
         // Operands are borrowed, because a column may hold a long text.
         let mut stack: Vec<Cow<'_, Value>> = Vec::new();

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::{Error, Result};
-use crate::request::Request;
 use crate::value::{SortKey, Value};
 
 /// A hit's share of a tree's nodes and of its allocations' headers.
@@ -19,6 +17,8 @@ pub(crate) struct Record {
     pub(crate) values: Vec<Value>,
     /// All fields, if the request wants them.
     pub(crate) fields: Vec<(Vec<u8>, Vec<u8>)>,
+    /// In a pipeline, the document's key and [digest](crate::selection::Selection::digest). A group has neither.
+    pub(crate) origin: Option<Box<(Vec<u8>, u64)>>,
 }
 
 /// The result of one shard, or of several.
@@ -26,6 +26,7 @@ pub(crate) struct Record {
 pub struct Hits {
     /// How many documents match. A KNN query stops counting when it has enough.
     pub(crate) total: usize,
+    /// The rows, or the unfinished groups without keys.
     pub(crate) best: BTreeMap<Rank, Record>,
     pub(crate) bytes: usize,
 }
@@ -34,12 +35,22 @@ impl Record {
     /// About its memory.
     pub(crate) fn bytes(&self) -> usize {
         let fields = self.fields.iter().map(|(name, value)| 64 + name.len() + value.len());
-        HIT_OVERHEAD + self.values.iter().map(Value::bytes).chain(fields).sum::<usize>()
+        let key = self.origin.as_ref().map_or(0, |origin| origin.0.len());
+        HIT_OVERHEAD + key + self.values.iter().map(Value::bytes).chain(fields).sum::<usize>()
     }
+}
 
-    pub(crate) fn sort_key(&self, request: &Request) -> SortKey {
-        request.rank.map_or(SortKey::Missing, |sort| self.values[sort.column].sort_key(sort.direction))
-    }
+fn size((sort_key, key): &Rank, record: &Record) -> usize {
+    sort_key.heap_bytes() + key.len() + record.bytes()
+}
+
+fn encode_count(out: &mut Vec<u8>, count: usize) {
+    out.extend_from_slice(&(count as u64).to_le_bytes());
+}
+
+pub(crate) fn encode_text(out: &mut Vec<u8>, text: &[u8]) {
+    encode_count(out, text.len());
+    out.extend_from_slice(text);
 }
 
 impl Hits {
@@ -50,16 +61,24 @@ impl Hits {
             || self.best.last_key_value().is_some_and(|((last, other), _)| (sort_key, key) < (last, other))
     }
 
-    pub(crate) fn insert(&mut self, request: &Request, key: Vec<u8>, record: Record) -> Result<()> {
-        let size = |key: &[u8], record: &Record| key.len() + record.bytes();
-        self.bytes += size(&key, &record);
-        self.best.insert((record.sort_key(request), key), record);
-        if self.best.len() > request.keep
-            && let Some(((_, key), record)) = self.best.pop_last()
+    pub(crate) fn insert(&mut self, keep: usize, rank: Rank, record: Record) {
+        self.bytes += size(&rank, &record);
+        self.best.insert(rank, record);
+        if self.best.len() > keep
+            && let Some((rank, record)) = self.best.pop_last()
         {
-            self.bytes -= size(&key, &record);
+            self.bytes -= size(&rank, &record);
         }
-        if self.bytes > request.limits.bytes { Err(Error::TooLarge) } else { Ok(()) }
+    }
+
+    pub(crate) fn pop_first(&mut self) -> Option<(Rank, Record)> {
+        self.best.pop_first().inspect(|(rank, record)| self.bytes -= size(rank, record))
+    }
+
+    /// Its memory without the hit that a better one would displace.
+    pub(crate) fn bytes_kept(&self, keep: usize) -> usize {
+        let displaced = self.best.last_key_value().filter(|_| self.best.len() == keep);
+        self.bytes - displaced.map_or(0, |(rank, record)| size(rank, record))
     }
 
     /// The keys, best first.
@@ -69,32 +88,26 @@ impl Hits {
 
     /// The total, and for each hit its key, its values and its fields. Counts and lengths have 8 bytes, in little-endian order.
     pub fn encode(&self) -> Vec<u8> {
-        fn count(out: &mut Vec<u8>, count: usize) {
-            out.extend_from_slice(&(count as u64).to_le_bytes());
-        }
-        fn text(out: &mut Vec<u8>, text: &[u8]) {
-            count(out, text.len());
-            out.extend_from_slice(text);
-        }
-        let mut out = Vec::new();
-        count(&mut out, self.total);
+        // Doubling would exceed the reservation.
+        let mut out = Vec::with_capacity(8 + self.bytes - (HIT_OVERHEAD - 24) * self.best.len());
+        encode_count(&mut out, self.total);
         for ((_, key), record) in &self.best {
-            text(&mut out, key);
-            count(&mut out, record.values.len());
+            encode_text(&mut out, key);
+            encode_count(&mut out, record.values.len());
             for value in &record.values {
                 match value {
                     Value::Null => out.push(0),
                     Value::Number(number) => out.extend([1].into_iter().chain(number.to_le_bytes())),
                     Value::Text(value) => {
                         out.push(2);
-                        text(&mut out, value);
+                        encode_text(&mut out, value);
                     }
                 }
             }
-            count(&mut out, record.fields.len());
+            encode_count(&mut out, record.fields.len());
             for (name, value) in &record.fields {
-                text(&mut out, name);
-                text(&mut out, value);
+                encode_text(&mut out, name);
+                encode_text(&mut out, value);
             }
         }
         out
@@ -115,7 +128,7 @@ impl Decoder<'_> {
         u64::from_le_bytes(self.array()?).try_into().ok()
     }
 
-    fn text(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn text(&mut self) -> Option<Vec<u8>> {
         let (len, text) = (self.count()?, self.0);
         self.0 = text.get(len..)?;
         Some(text[..len].to_vec())
@@ -124,6 +137,7 @@ impl Decoder<'_> {
     /// A key, and a record that has so many values.
     pub(crate) fn hit(&mut self, columns: usize) -> Option<(Vec<u8>, Record)> {
         let (key, mut record) = (self.text()?, Record::default());
+        record.values.reserve_exact(columns);
         for _ in 0..self.count().filter(|&count| count == columns)? {
             record.values.push(match self.array()? {
                 [0] => Value::Null,

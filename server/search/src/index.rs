@@ -141,6 +141,16 @@ impl Index {
         self.dirty.load(Relaxed) != 0
     }
 
+    /// Why it still has whole slots to read, if it has any.
+    #[doc(hidden)]
+    pub fn build(&self) -> Option<Growth> {
+        let dirty = self.dirty.load(Relaxed);
+        (0..PARTS).filter(|number| dirty >> number & 1 == 1).find_map(|number| {
+            let Ok((state, _)) = self.read(number) else { return Some(Growth::Following) };
+            (state.unread_slots() + self.parts[number].marks.lock().slots.len() > 0).then_some(state.growth)
+        })
+    }
+
     /// Refreshes the parts whose lock is free. `proceed` follows each key, and its error ends the refresh.
     pub fn refresh(
         &self,

@@ -3,9 +3,10 @@
 use std::ops::RangeBounds;
 
 use nuthatch_proto::glob::{self, Case};
+use roaring::RoaringBitmap;
 use smallvec::SmallVec;
 
-use crate::part::{Column, Dictionary, GAP, Part};
+use crate::part::{Column, Dictionary, GAP, Part, Posting};
 use crate::query::{Leaf, Node, Pattern, Proximity, Query};
 use crate::text;
 use crate::timer::Timer;
@@ -14,6 +15,9 @@ use crate::vector::Bounds;
 
 /// The distance between the words of two values of one field.
 const GAP_WIDTH: i64 = 100;
+
+/// A range with more rows is checked row by row, because sorting them cannot yield.
+const RANGE_ROWS_MAX: usize = 1 << 15;
 
 /// Whether a row matches. Only a distance can leave that open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,65 +77,95 @@ impl<'a> Matcher<'a> {
         Self { query, part, found: query.leaves.iter().map(resolve).collect(), timer }
     }
 
-    /// A superset of the rows that match, in ascending order. `None` stands for all rows.
-    pub(crate) fn candidates(&self) -> Option<Vec<u32>> {
-        self.estimate(&self.query.root).filter(|&rows| rows < self.part.rows.len())?;
-        let mut rows = Vec::new();
-        self.collect(&self.query.root, &mut rows);
-        rows.sort_unstable();
-        rows.dedup();
-        Some(rows)
-    }
-
-    /// At least how many rows [`Self::collect`] gives, if postings can narrow the node down.
-    fn estimate(&self, node: &Node) -> Option<usize> {
-        match node {
-            Node::Nothing => Some(0),
-            Node::Terms(leaf) => {
-                let sizes = |found: &Found<'_>| {
-                    found.terms().map(|term| found.dictionary.rows(term).len()).sum::<usize>()
-                };
-                Some(self.found[*leaf].iter().map(sizes).sum())
-            }
-            Node::And(nodes, _) => nodes.iter().filter_map(|node| self.estimate(node)).min(),
-            Node::Or(nodes) => nodes.iter().map(|node| self.estimate(node)).sum(),
-            Node::Weighted(_, node) => self.estimate(node),
-            Node::All | Node::Not(_) | Node::Optional(_) => None,
-            Node::Range(..) | Node::Radius { .. } | Node::Missing(_) | Node::Near(_) => None,
+    /// A superset of the rows that match.
+    pub(crate) fn candidates(&self) -> RoaringBitmap {
+        let mut rows = RoaringBitmap::new();
+        match self.estimate(&self.query.root, self.part.rows.len()) {
+            Some(0) => {}
+            Some(count) => self.collect(&self.query.root, count + 1, &mut rows),
+            None => _ = rows.insert_range(0..self.part.rows.len() as u32),
         }
+        rows
     }
 
-    /// For a node that has an estimate.
-    fn collect(&self, node: &Node, rows: &mut Vec<u32>) {
-        if let Node::Terms(leaf) = node {
-            for found in &self.found[*leaf] {
-                for term in found.terms() {
-                    found.dictionary.rows(term).append_to(rows);
-                }
+    /// At least how many rows [`Self::collect`] gives, if that is below `limit`.
+    fn estimate(&self, node: &Node, limit: usize) -> Option<usize> {
+        if limit == 0 || !self.timer.spend(4) {
+            return None;
+        }
+        let count = match node {
+            Node::Nothing => 0,
+            Node::Terms(leaf) => self.postings(*leaf).map(Posting::len).sum(),
+            Node::Range(field, range) => {
+                let Column::Numbers(numbers) = &self.part.columns[*field] else { return None };
+                // Sorting a row costs about as much as checking four.
+                let limit = limit.min(RANGE_ROWS_MAX).min(self.part.rows.len() / 4 + 2);
+                numbers.within(*range).try_fold(0, |sum, rows| {
+                    Some(sum + rows.len()).filter(|&sum| sum < limit && self.timer.spend(16))
+                })?
             }
+            Node::And(nodes, _) => self.rarest(nodes, limit)?.1,
+            Node::Or(nodes) => {
+                nodes.iter().try_fold(0, |sum, node| Some(sum + self.estimate(node, limit - sum)?))?
+            }
+            Node::Weighted(_, node) => self.estimate(node, limit)?,
+            Node::All | Node::Not(_) | Node::Optional(_) => return None,
+            Node::Radius { .. } | Node::Missing(_) | Node::Near(_) => return None,
+        };
+        (count < limit).then_some(count)
+    }
+
+    /// The node with the lowest estimate. Ranges go last, because their estimates cost more with a higher limit.
+    fn rarest<'n>(&self, nodes: &'n [Node], mut limit: usize) -> Option<(&'n Node, usize)> {
+        let is_range = |node: &&Node| matches!(node, Node::Range(..));
+        let mut rarest = None;
+        for node in nodes.iter().filter(|node| !is_range(node)).chain(nodes.iter().filter(is_range)) {
+            if let Some(count) = self.estimate(node, limit) {
+                rarest = Some((node, count));
+                limit = count;
+            }
+        }
+        rarest
+    }
+
+    /// For a node that has an estimate below `limit`.
+    fn collect(&self, node: &Node, limit: usize, rows: &mut RoaringBitmap) {
+        if let Node::Terms(leaf) = node {
+            for posting in self.postings(*leaf).take_while(|posting| self.timer.spend(16 + posting.len())) {
+                posting.add_to(rows);
+            }
+        } else if let Node::Range(field, range) = node
+            && let Column::Numbers(numbers) = &self.part.columns[*field]
+        {
+            let chunks = numbers.within(*range).take_while(|chunk| self.timer.spend(8 * chunk.len()));
+            let mut within = Vec::from_iter(chunks.flatten().copied());
+            within.sort_unstable();
+            rows.extend(within);
         } else if let Node::And(nodes, _) = node {
-            if let Some(rarest) = nodes.iter().min_by_key(|node| self.estimate(node).unwrap_or(usize::MAX)) {
-                self.collect(rarest, rows);
+            if let Some((rarest, _)) = self.rarest(nodes, limit) {
+                self.collect(rarest, limit, rows);
             }
         } else if let Node::Or(nodes) = node {
             for node in nodes {
-                self.collect(node, rows);
+                self.collect(node, limit, rows);
             }
         } else if let Node::Weighted(_, node) = node {
-            self.collect(node, rows);
+            self.collect(node, limit, rows);
         }
+    }
+
+    fn postings(&self, leaf: usize) -> impl Iterator<Item = &Posting> {
+        self.found[leaf].iter().flat_map(|found| found.terms().map(|term| found.dictionary.rows(term)))
     }
 
     /// How many rows match a leaf.
     pub(crate) fn frequency(&self, leaf: usize) -> usize {
-        let mut rows = Vec::new();
-        self.collect(&Node::Terms(leaf), &mut rows);
-        if !self.timer.spend(rows.len()) {
-            return 0;
+        if self.postings(leaf).nth(1).is_none() {
+            return self.postings(leaf).map(Posting::len).sum();
         }
-        rows.sort();
-        rows.dedup();
-        rows.len()
+        let mut rows = RoaringBitmap::new();
+        self.collect(&Node::Terms(leaf), usize::MAX, &mut rows);
+        rows.len() as usize
     }
 
     pub(crate) fn truth(&self, node: &Node, subject: Subject<'_>) -> Truth {

@@ -8,17 +8,23 @@ use crate::cursors::{Cursors, Owner};
 use crate::error::{Error, Result};
 use crate::hits::{Decoder, Hits, Record};
 use crate::pipeline::{Run, Table};
+use crate::quota::Quota;
 use crate::request::{Output, Page, Request};
+use crate::round::{Round, USED_MAX};
+use crate::selection::{Rule, Selection, first_round, group_rank};
 use crate::timer::{Halt, Timer};
-use crate::value::Value;
+use crate::value::{SortKey, Value};
 
 /// The last part of a request, on the node that the client asked.
 pub struct Merge {
-    request: Arc<Request>,
+    /// That of the current round.
+    selection: Selection,
     /// The encoded hits of shards, each with how many bytes were read.
     shards: Vec<(Vec<u8>, usize)>,
     hits: Hits,
     run: Run,
+    /// The result, while the shards are asked about its keys.
+    draft: Option<Answer>,
 }
 
 /// A complete result.
@@ -31,52 +37,176 @@ pub enum Answer {
 impl Merge {
     /// For a node that has all slots.
     pub fn new(request: Arc<Request>, hits: Hits) -> Self {
-        Self { request, shards: Vec::new(), hits, run: Run::default() }
+        Self { hits, ..Self::of(Selection::new(request, Round::Whole, false)) }
     }
 
     /// Takes [`Hits::encode`] of each shard.
     pub fn of_shards(request: Arc<Request>, shards: Vec<Vec<u8>>) -> Self {
-        Self {
-            shards: shards.into_iter().map(|bytes| (bytes, 0)).collect(),
-            ..Self::new(request, Hits::default())
-        }
+        let mut merge = Self::of(Selection::new(request, Round::Whole, true));
+        merge.receive_shares(shards);
+        merge
+    }
+
+    /// A merge that waits for the hits of its first [round](Self::round).
+    #[doc(hidden)]
+    pub fn in_rounds(request: Arc<Request>) -> Self {
+        let round = first_round(&request);
+        Self::of(Selection::new(request, round, true))
+    }
+
+    fn of(selection: Selection) -> Self {
+        Self { selection, shards: Vec::new(), hits: Hits::default(), run: Run::default(), draft: None }
+    }
+
+    /// What it asks of the shards.
+    #[doc(hidden)]
+    pub fn round(&self) -> &Round {
+        &self.selection.round
+    }
+
+    /// Takes the round's result from a node that has all slots.
+    #[doc(hidden)]
+    pub fn receive(&mut self, hits: Hits) {
+        self.hits = hits;
+    }
+
+    /// Takes it as [`Hits::encode`] of each shard.
+    #[doc(hidden)]
+    pub fn receive_shares(&mut self, shares: Vec<Vec<u8>>) {
+        self.shards = shares.into_iter().map(|bytes| (bytes, 0)).collect();
     }
 
     /// About the memory that it holds.
     pub fn bytes(&self) -> usize {
-        self.shards.iter().map(|(bytes, _)| bytes.len()).sum::<usize>() + self.hits.bytes + self.run.bytes
+        let shares: usize = self.shards.iter().map(|(bytes, _)| bytes.len()).sum();
+        shares + self.hits.bytes + self.run.bytes + self.draft.as_ref().map_or(0, Answer::bytes)
     }
 
     /// Goes on until the result is complete.
     pub fn step(&mut self, timer: &Timer<'_>) -> Result<Answer, Halt> {
-        let Self { request, shards, hits, run } = self;
+        Ok(self.advance(timer)?.ok_or(Error::Mismatch)?)
+    }
+
+    /// The same, but returns `None` when it needs another [round](Self::round).
+    #[doc(hidden)]
+    pub fn advance(&mut self, timer: &Timer<'_>) -> Result<Option<Answer>, Halt> {
+        self.read_shares(timer)?;
+        let request = Arc::clone(&self.selection.request);
+        if let Some(mut answer) = self.draft.take() {
+            if matches!(self.round(), Round::Use(_)) || answer.fill(&self.selection, &mut self.hits) {
+                return Ok(Some(answer));
+            }
+            *self = Self::of(Selection::new(request, Round::Load, true));
+            return Ok(None);
+        }
+        let mut answer = self.run_pipeline(timer)?;
+        let needs_fetch = self.selection.needs_fetch();
+        let keys = answer.keys(if needs_fetch { usize::MAX } else { USED_MAX });
+        if keys.is_empty() || *self.round() == Round::Whole {
+            return Ok(Some(answer));
+        }
+        let round = if needs_fetch { Round::Fetch(keys) } else { Round::Use(keys) };
+        *self = Self { draft: Some(answer), ..Self::of(Selection::new(request, round, false)) };
+        Ok(None)
+    }
+
+    fn read_shares(&mut self, timer: &Timer<'_>) -> Result<(), Halt> {
+        let beside = self.bytes() - self.hits.bytes;
+        let Self { selection, shards, hits, .. } = self;
+        let quota = Quota { limits: &selection.request.limits, timer, beside };
         while let Some((bytes, read)) = shards.last_mut() {
             let mut decoder = Decoder(&bytes[*read..]);
             if *read == 0 {
                 hits.total = hits.total.saturating_add(decoder.count().ok_or(Error::Mismatch)?);
+            } else if let Some(grouping) = selection.grouping().filter(|_| selection.round != Round::Whole) {
+                let (_, group) = decoder.hit(grouping.width()).ok_or(Error::Mismatch)?;
+                selection.join(hits, group_rank(group.values[..grouping.keys.len()].iter()), group);
             } else {
-                let (key, record) = decoder.hit(request.columns.len()).ok_or(Error::Mismatch)?;
-                hits.insert(request, key, record)?;
+                let (key, record) = decoder.hit(selection.request.columns.len()).ok_or(Error::Mismatch)?;
+                if let Some(sort_key) = selection.offer(&record.values, hits, quota)? {
+                    hits.insert(selection.keep, (sort_key, key), record);
+                }
             }
             *read = bytes.len() - decoder.0.len();
             if *read == bytes.len() {
                 shards.pop();
             }
+            quota.ensure(hits.bytes)?;
             timer.check()?;
         }
+        Ok(quota.ensure(hits.bytes)?)
+    }
+
+    fn run_pipeline(&mut self, timer: &Timer<'_>) -> Result<Answer, Halt> {
+        let Self { selection, hits, run, .. } = self;
+        let request = &selection.request;
         let Output::Table(pipeline) = &request.output else {
             return Ok(Answer::Search(Arc::clone(request), std::mem::take(hits)));
         };
-        while let Some(((_, key), record)) = hits.best.pop_first() {
-            hits.bytes -= key.len() + record.bytes();
+        while let Some(((_, key), mut record)) = hits.pop_first() {
+            if let (Rule::Groups(step), Some(grouping)) = (selection.rule, selection.grouping()) {
+                grouping.finish(&mut record);
+                run.step = step + 1;
+            } else {
+                record.origin = Some(Box::new((key, selection.digest(&record.values))));
+            }
             run.push(record);
             timer.check()?;
         }
-        run.step(pipeline, &request.limits, timer).map(Answer::Aggregate)
+        run.step(pipeline, Quota { limits: &request.limits, timer, beside: 0 }).map(Answer::Aggregate)
     }
 }
 
 impl Answer {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Search(_, hits) => hits.bytes,
+            Self::Aggregate(table) => table.bytes,
+        }
+    }
+
+    /// The keys of the first documents that it returns.
+    fn keys(&mut self, most: usize) -> Arc<[Vec<u8>]> {
+        match self {
+            Self::Search(request, hits) => {
+                shown(request, hits).iter().take(most).map(|(key, _)| key.to_vec()).collect()
+            }
+            Self::Aggregate(table) => {
+                table.rows.iter().take(most).filter_map(|row| Some(row.origin.as_ref()?.0.clone())).collect()
+            }
+        }
+    }
+
+    /// Gives the returned rows their fields. Returns `false` if one of them may no longer belong in its place.
+    fn fill(&mut self, selection: &Selection, fetched: &mut Hits) -> bool {
+        let mut fill = |(key, digest): (Vec<u8>, u64), row: &mut Record| {
+            let full = fetched.best.remove(&(SortKey::Missing, key));
+            let Some(full) = full.filter(|full| selection.digest(&full.values) == digest) else {
+                return false;
+            };
+            for (column, value) in
+                full.values.into_iter().enumerate().filter(|(column, _)| selection.is_field(*column))
+            {
+                row.values[column] = value;
+            }
+            row.fields = full.fields;
+            true
+        };
+        match self {
+            Self::Search(request, hits) => shown(request, hits)
+                .into_iter()
+                .all(|(key, row)| fill((key.to_vec(), selection.digest(&row.values)), row)),
+            Self::Aggregate(table) => {
+                let is_current = table
+                    .rows
+                    .iter_mut()
+                    .all(|row| row.origin.take().is_some_and(|origin| fill(*origin, row)));
+                table.bytes = table.rows.iter().map(Record::bytes).sum();
+                is_current
+            }
+        }
+    }
+
     /// Writes the reply. The rest of an aggregation's rows become a cursor of `owner`.
     pub fn write(
         self,
@@ -85,9 +215,9 @@ impl Answer {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<()> {
         match self {
-            Self::Search(request, hits) => {
+            Self::Search(request, mut hits) => {
                 if let Output::Page(page) = &request.output {
-                    write_page(&request, page, &hits, reply);
+                    write_page(&request, page, &mut hits, reply);
                 }
             }
             Self::Aggregate(table) if table.cursor.is_some() => return cursors.open(table, owner(), reply),
@@ -97,14 +227,23 @@ impl Answer {
     }
 }
 
-fn write_page(request: &Request, page: &Page, hits: &Hits, reply: &mut ReplyWriter<'_>) {
-    let mut sorted: Vec<_> = hits.best.iter().map(|((_, key), record)| (key, record)).collect();
-    if let Some(sort) = page.resort {
-        sorted
-            .sort_by_cached_key(|&(key, record)| (record.values[sort.column].sort_key(sort.direction), key));
-    }
-    let shown = sorted.iter().skip(page.offset).take(page.count);
+/// The hits on the page of `FT.SEARCH`.
+fn shown<'a>(request: &Request, hits: &'a mut Hits) -> Vec<(&'a [u8], &'a mut Record)> {
+    let Output::Page(page) = &request.output else { return Vec::new() };
+    let all = hits.best.iter_mut().map(|((_, key), record)| (&key[..], record));
+    let Some(sort) = page.resort else {
+        // A page lies at or near the end.
+        let count = all.len().saturating_sub(page.offset);
+        return Vec::from_iter(all.rev().take(count)).into_iter().rev().take(page.count).collect();
+    };
+    let mut sorted = Vec::from_iter(all);
+    sorted.sort_by_cached_key(|(key, record)| (record.values[sort.column].sort_key(sort.direction), *key));
+    sorted.into_iter().skip(page.offset).take(page.count).collect()
+}
+
+fn write_page(request: &Request, page: &Page, hits: &mut Hits, reply: &mut ReplyWriter<'_>) {
     let total = request.query.knn.map_or(hits.total, |knn| hits.total.min(knn.count));
+    let shown = shown(request, hits);
     let width = 1
         + usize::from(page.score.is_some())
         + usize::from(page.sort_key.is_some())

@@ -1,11 +1,13 @@
 //! The rows of an index for 256 slots.
 //!
 //! Row numbers are dense: the last row takes the place of one that is removed, so nothing of that row stays. A row number is
-//! therefore valid only under the part's lock.
+//! therefore valid only under the part's lock, or in a [`Walk`].
 
 mod dictionary;
 mod numbers;
+mod order;
 mod vectors;
+mod walks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
@@ -14,12 +16,15 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use nuthatch_proto::slot::Slot;
 
-pub(crate) use self::dictionary::Dictionary;
+pub(crate) use self::dictionary::{Dictionary, Posting};
 use self::numbers::Numbers;
 use self::vectors::Vectors;
+pub(crate) use self::walks::Walk;
+use self::walks::Walks;
 use crate::document::{self, Cell, DOCUMENT_MAX, Document, NEVER};
-use crate::schema::{FIELDS_MAX, Field, Kind, Options, Schema};
+use crate::schema::{FIELDS_MAX, Field, KeyType, Kind, Options, Schema};
 use crate::text;
+use crate::value::Value;
 
 /// Stands between the terms of two values of a text field.
 pub(crate) const GAP: u32 = u32::MAX;
@@ -31,10 +36,15 @@ const _: () = assert!(DOCUMENT_MAX <= 1 << COUNT_BITS && FIELDS_MAX <= 1 << (32 
 /// The most different terms of one document. Each new one takes about 100 bytes.
 const TERMS_MAX: usize = 1 << 16;
 
+/// Queries copy a longer tag or key only from its document, after they have asked for the memory.
+pub(crate) const TEXT_MAX: usize = 256;
+
 pub(crate) struct Row {
     pub(crate) key: Box<[u8]>,
     /// For each text or tag field that the document has: a header, and the numbers of its terms in order.
     terms: Box<[u32]>,
+    /// A bit for each of the first sections whose only tag is [spelled](Dictionary::spelling) like the field's whole text.
+    spelled: u32,
     pub(crate) expiry: u64,
     pub(crate) slot: Slot,
     /// Otherwise the row has no values, and matches no query.
@@ -59,6 +69,7 @@ pub(crate) struct Part {
     /// The memory that the rows point to.
     row_bytes: usize,
     pub(crate) hasher: FixedState,
+    pub(crate) walks: Walks,
 }
 
 impl Row {
@@ -91,7 +102,8 @@ impl Part {
                 Column::Terms(Dictionary::new(hasher.clone(), !field.options.contains(Options::NOSTEM)))
             }
             Kind::Tag { .. } => Column::Terms(Dictionary::new(hasher.clone(), false)),
-            Kind::Numeric | Kind::Geo => Column::Numbers(Numbers::default()),
+            Kind::Numeric => Column::Numbers(Numbers::ordered()),
+            Kind::Geo => Column::Numbers(Numbers::default()),
             Kind::Vector(vector) => Column::Vectors(Vectors::new(vector)),
         };
         Self {
@@ -102,6 +114,7 @@ impl Part {
             length: 0.0,
             row_bytes: 0,
             hasher,
+            walks: Walks::default(),
         }
     }
 
@@ -111,11 +124,13 @@ impl Part {
 
     /// Makes the key's row show this document.
     pub(crate) fn put(&mut self, schema: &Schema, key: &[u8], document: &dyn Document) {
-        self.remove(schema, key);
+        self.remove_row(schema, key, true);
         let number = self.rows.len() as u32;
         let cells = document::extract(schema, document)
             .filter(|cells| !has_too_many_terms(schema, cells, &self.hasher));
         let mut terms = Vec::new();
+        let mut spelled = 0;
+        let mut section = 1_u32;
         for (field, column) in self.columns.iter_mut().enumerate() {
             match (column, cells.as_ref().map(|cells| &cells[field])) {
                 (Column::Terms(dictionary), Some(Cell::Strings(values))) if !values.is_empty() => {
@@ -125,6 +140,16 @@ impl Part {
                         dictionary.add(term, number)
                     });
                     terms[header] |= (terms.len() - header - 1) as u32;
+                    let Field { kind, identifier, .. } = &schema.fields[field];
+                    if let (Kind::Tag { .. }, &[term], [text]) = (kind, &terms[header + 1..], &values[..])
+                        && text.len() <= TEXT_MAX
+                        && dictionary.note_spelling(term, text)
+                        && (schema.key_type() == KeyType::Hash
+                            || document.text(identifier).as_ref() == Some(text))
+                    {
+                        spelled |= section;
+                    }
+                    section <<= 1;
                 }
                 (Column::Terms(_), _) => {}
                 (Column::Numbers(numbers), Some(Cell::Words(words))) => numbers.push(words),
@@ -136,6 +161,7 @@ impl Part {
         let row = Row {
             key: key.into(),
             terms: terms[..].into(),
+            spelled,
             expiry: document.expiry(),
             slot: Slot::of_key(key),
             is_valid: cells.is_some(),
@@ -150,7 +176,35 @@ impl Part {
         insert(by_key, number, |&row| hasher.hash_one(&*rows[row as usize].key));
     }
 
+    /// Sets `value` to the text of a tag field, as a reply shows it. Returns `false` if only the document has that.
+    #[inline]
+    pub(crate) fn read_tag(&self, schema: &Schema, row: u32, field: usize, value: &mut Value) -> bool {
+        let row = &self.rows[row as usize];
+        let Column::Terms(dictionary) = &self.columns[field] else { return false };
+        let Some((section, (_, terms))) = (0..).zip(row.sections()).find(|(_, (other, _))| *other == field)
+        else {
+            // An empty JSON array has a text, but no tag.
+            *value = Value::Null;
+            return schema.key_type() == KeyType::Hash;
+        };
+        if row.spelled.unbounded_shr(section) & 1 == 0 {
+            return false;
+        }
+        if let Value::Text(text) = value {
+            text.clear();
+            text.extend(dictionary.spelling(terms[0]));
+        } else {
+            *value = Value::Text(dictionary.spelling(terms[0]).collect());
+        }
+        true
+    }
+
     pub(crate) fn remove(&mut self, schema: &Schema, key: &[u8]) {
+        self.remove_row(schema, key, false);
+    }
+
+    /// If the document `returns`, it gets a new row next.
+    fn remove_row(&mut self, schema: &Schema, key: &[u8], returns: bool) {
         let Self { rows, by_key, columns, hasher, .. } = self;
         let Ok(entry) = by_key.find_entry(hasher.hash_one(key), |&row| *rows[row as usize].key == *key)
         else {
@@ -159,6 +213,7 @@ impl Part {
         let number = entry.remove().0;
         let removed = swap_remove(rows, number as usize);
         let last = rows.len() as u32;
+        self.walks.swap_remove(number, last, returns);
         for (field, terms) in removed.sections() {
             if let Column::Terms(dictionary) = &mut columns[field] {
                 dictionary.remove(terms, number);

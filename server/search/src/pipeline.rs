@@ -7,10 +7,11 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use crate::error::Result;
 use crate::expression::{Expression, is_true};
+use crate::group::Grouping;
 use crate::hits::Record;
 use crate::merge::{write_envelope, write_fields};
 use crate::quota::Quota;
-use crate::request::{Limits, Sort};
+use crate::request::Sort;
 use crate::timer::{Halt, Timer};
 use crate::value::{Direction, SortKey, Value};
 
@@ -19,6 +20,8 @@ pub(crate) struct Pipeline {
     pub(crate) steps: Vec<Step>,
     /// Those of the last step's columns.
     pub(crate) names: Vec<Option<Vec<u8>>>,
+    /// Whether the last step counts the rows, and the reply has only that total.
+    pub(crate) is_count: bool,
     pub(crate) cursor: Option<CursorOptions>,
 }
 
@@ -61,25 +64,24 @@ pub(crate) struct CursorOptions {
 #[derive(Debug)]
 pub struct Table {
     names: Vec<Option<Vec<u8>>>,
-    rows: VecDeque<Record>,
+    pub(crate) rows: VecDeque<Record>,
     total: usize,
-    bytes: usize,
+    pub(crate) bytes: usize,
     pub(crate) cursor: Option<CursorOptions>,
 }
 
 /// A pipeline in progress.
 #[derive(Default)]
 pub(crate) struct Run {
-    step: usize,
+    pub(crate) step: usize,
     input: VecDeque<Record>,
     /// How many rows the step has taken.
     taken: usize,
-    /// The rows that a sort or a grouping holds until its input ends, each with the counts of its reducers.
-    held: BTreeMap<Vec<SortKey>, (Record, Vec<u64>)>,
+    /// The rows that a sort or a grouping holds until its input ends.
+    held: BTreeMap<Vec<SortKey>, Record>,
     output: VecDeque<Record>,
     /// The memory of the three.
     pub(crate) bytes: usize,
-    quota: Quota,
 }
 
 impl Default for CursorOptions {
@@ -104,21 +106,21 @@ impl Run {
     }
 
     /// Goes on until the last step is done. It can be continued after [`Error::NoMemory`](crate::Error::NoMemory).
-    pub(crate) fn step(
-        &mut self,
-        pipeline: &Pipeline,
-        limits: &Limits,
-        timer: &Timer<'_>,
-    ) -> Result<Table, Halt> {
+    pub(crate) fn step(&mut self, pipeline: &Pipeline, quota: Quota<'_>) -> Result<Table, Halt> {
+        let timer = quota.timer;
         while let Some(step) = pipeline.steps.get(self.step) {
-            self.quota.ensure(limits, self.bytes + self.input.front().map_or(0, |row| step.copies(row)))?;
+            quota.ensure(self.bytes + self.input.front().map_or(0, |row| step.copies(&row.values)))?;
             if let Some(row) = self.input.pop_front() {
                 self.bytes -= row.bytes();
                 self.take(step, row, timer)?;
                 self.taken += 1;
-            } else if let Some((keys, (row, counts))) = self.held.pop_first() {
-                self.bytes -= key_bytes(&keys);
-                self.output.push_back(finish(step, row, &counts));
+            } else if let Some((keys, mut row)) = self.held.pop_first() {
+                self.bytes -= key_bytes(&keys) + row.bytes();
+                if let Some(grouping) = Grouping::of(step) {
+                    grouping.finish(&mut row);
+                }
+                self.bytes += row.bytes();
+                self.output.push_back(row);
             } else {
                 self.input = std::mem::take(&mut self.output);
                 self.step += 1;
@@ -126,12 +128,16 @@ impl Run {
             }
             timer.check()?;
         }
-        let rows = std::mem::take(&mut self.input);
+        let mut rows = std::mem::take(&mut self.input);
+        let mut total = rows.len();
+        if pipeline.is_count {
+            total = rows.pop_front().and_then(|row| row.values.first()?.number()).unwrap_or(0.0) as usize;
+        }
         Ok(Table {
             names: pipeline.names.clone(),
-            total: rows.len(),
+            total,
             rows,
-            bytes: self.bytes,
+            bytes: std::mem::take(&mut self.bytes),
             cursor: pipeline.cursor,
         })
     }
@@ -156,31 +162,22 @@ impl Run {
                 let keys = keys.iter().map(|sort| sort_key(sort.column, sort.direction));
                 let keys = Vec::from_iter(keys.chain([SortKey::Number(self.taken as u64)]));
                 self.bytes += key_bytes(&keys) + row.bytes();
-                self.held.insert(keys, (row, Vec::new()));
+                self.held.insert(keys, row);
                 if self.held.len() > *max {
                     self.bytes -=
-                        self.held.pop_last().map_or(0, |(keys, (row, _))| key_bytes(&keys) + row.bytes());
+                        self.held.pop_last().map_or(0, |(keys, row)| key_bytes(&keys) + row.bytes());
                 }
                 return Ok(());
             }
             Step::Group { keys, reducers } => {
                 let group = keys.iter().map(|&column| sort_key(column, Direction::Ascending)).collect();
-                let (group, counts) =
-                    self.held.entry(group).or_insert_with_key(|sort_keys: &Vec<SortKey>| {
-                        let keys =
-                            keys.iter().map(|&column| row.values.get(column).cloned().unwrap_or_default());
-                        let group = Record {
-                            values: keys.chain(reducers.iter().map(|_| Value::Null)).collect(),
-                            fields: Vec::new(),
-                        };
-                        self.bytes += key_bytes(sort_keys) + group.bytes();
-                        (group, vec![0; reducers.len()])
-                    });
-                for ((reducer, result), count) in
-                    reducers.iter().zip(&mut group.values[keys.len()..]).zip(counts)
-                {
-                    reducer.add(&row, result, count);
-                }
+                let grouping = Grouping { keys, reducers };
+                let group = self.held.entry(group).or_insert_with_key(|sort_keys: &Vec<SortKey>| {
+                    let group = grouping.open(&row.values);
+                    self.bytes += key_bytes(sort_keys) + group.bytes();
+                    group
+                });
+                grouping.add(group, &row.values);
                 return Ok(());
             }
         }
@@ -192,8 +189,8 @@ impl Run {
 
 impl Step {
     /// About the memory of the values that it copies from a row.
-    fn copies(&self, row: &Record) -> usize {
-        let bytes = |column: usize| row.values.get(column).map_or(0, Value::bytes);
+    pub(crate) fn copies(&self, row: &[Value]) -> usize {
+        let bytes = |column: usize| row.get(column).map_or(0, Value::bytes);
         match self {
             Self::Sort { keys, .. } => keys.iter().map(|sort| bytes(sort.column)).sum(),
             Self::Group { keys, .. } => keys.iter().map(|&column| 2 * bytes(column)).sum(),
@@ -207,34 +204,12 @@ fn key_bytes(keys: &[SortKey]) -> usize {
 }
 
 impl Reducer {
-    /// Values that are not numbers are left out.
-    fn add(self, row: &Record, result: &mut Value, count: &mut u64) {
-        let number = match self {
-            Self::Count => Some(1.0),
-            Self::Sum(column) | Self::Average(column) | Self::Min(column) | Self::Max(column) => {
-                row.values.get(column).and_then(Value::number)
-            }
-        };
-        let Some(number) = number else { return };
-        *count += 1;
-        *result = Value::Number(result.number().map_or(number, |so_far| match self {
-            Self::Count | Self::Sum(_) | Self::Average(_) => so_far + number,
-            Self::Min(_) => so_far.min(number),
-            Self::Max(_) => so_far.max(number),
-        }));
-    }
-}
-
-/// Turns the sums of a group's averages into their results.
-fn finish(step: &Step, mut row: Record, counts: &[u64]) -> Record {
-    if let Step::Group { keys, reducers } = step {
-        for ((reducer, result), &count) in reducers.iter().zip(&mut row.values[keys.len()..]).zip(counts) {
-            if let (Reducer::Average(_), Value::Number(sum)) = (reducer, result) {
-                *sum /= count as f64;
-            }
+    pub(crate) fn column(self) -> Option<usize> {
+        match self {
+            Self::Count => None,
+            Self::Sum(column) | Self::Average(column) | Self::Min(column) | Self::Max(column) => Some(column),
         }
     }
-    row
 }
 
 impl Table {

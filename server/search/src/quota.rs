@@ -2,25 +2,29 @@
 
 use crate::error::{Error, Result};
 use crate::request::Limits;
+use crate::timer::Timer;
 
-/// What the server has granted so far. Asking it is slow, so the request asks in steps.
-#[derive(Default)]
-pub(crate) struct Quota(usize);
+/// Work asks before it changes anything, so it can be continued after [`Error::NoMemory`].
+#[derive(Clone, Copy)]
+pub(crate) struct Quota<'a> {
+    pub(crate) limits: &'a Limits,
+    pub(crate) timer: &'a Timer<'a>,
+    /// What the request needs apart from the rows that grow.
+    pub(crate) beside: usize,
+}
 
-impl Quota {
-    /// Fails unless the request may hold so many bytes.
-    pub(crate) fn ensure(&mut self, limits: &Limits, bytes: usize) -> Result<()> {
-        if bytes > limits.bytes {
+impl Quota<'_> {
+    /// Fails unless the rows may take so many bytes.
+    #[inline]
+    pub(crate) fn ensure(self, bytes: usize) -> Result<()> {
+        if bytes > self.limits.bytes {
             return Err(Error::TooLarge);
         }
-        if bytes > self.0 {
-            let granted = bytes + bytes / 8;
-            // The reply and its encoding between nodes are further copies.
-            if !(limits.can_allocate)(3 * granted) {
-                return Err(Error::NoMemory);
-            }
-            self.0 = granted;
+        // The reply is a second copy.
+        if self.timer.reserve(self.beside + 2 * bytes, self.limits.can_allocate) {
+            Ok(())
+        } else {
+            Err(Error::NoMemory)
         }
-        Ok(())
     }
 }

@@ -29,20 +29,57 @@ impl From<Error> for Halt {
     }
 }
 
-/// The time limits of one step. All times count from the start of the request.
+/// The limits of one step. All times count from the start of the request.
 pub struct Timer<'a> {
     elapsed: &'a dyn Fn() -> Duration,
     slice_end: Duration,
     timeout: Duration,
     work: Cell<usize>,
+    next_reading: Cell<usize>,
     has_timed_out: Cell<bool>,
+    reserve: Option<&'a dyn Fn(usize) -> bool>,
+    /// The memory that this step has been granted. Asking is slow, so it asks for more than it needs.
+    granted: Cell<usize>,
 }
 
 impl<'a> Timer<'a> {
     /// A step that yields after `slice`.
     pub fn new(elapsed: &'a dyn Fn() -> Duration, slice: Duration, timeout: Duration) -> Self {
         let slice_end = elapsed().saturating_add(slice);
-        Self { elapsed, slice_end, timeout, work: Cell::new(0), has_timed_out: Cell::new(false) }
+        Self {
+            elapsed,
+            slice_end,
+            timeout,
+            work: Cell::new(0),
+            next_reading: Cell::new(WORK_PER_READING),
+            has_timed_out: Cell::new(false),
+            reserve: None,
+            granted: Cell::new(0),
+        }
+    }
+
+    /// Replaces [`Limits::can_allocate`](crate::Limits::can_allocate). `reserve` gets the request's whole need.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reserving(self, reserve: &'a dyn Fn(usize) -> bool) -> Self {
+        Self { reserve: Some(reserve), ..self }
+    }
+
+    #[inline]
+    pub(crate) fn reserve(&self, bytes: usize, can_allocate: fn(usize) -> bool) -> bool {
+        if let Some(reserve) = self.reserve {
+            return reserve(bytes);
+        }
+        if bytes > self.granted.get() && can_allocate(bytes + bytes / 2) {
+            self.granted.set(bytes + bytes / 8);
+        }
+        bytes <= self.granted.get()
+    }
+
+    /// The work of this step so far.
+    #[inline]
+    pub(crate) fn spent(&self) -> usize {
+        self.work.get()
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -65,8 +102,8 @@ impl<'a> Timer<'a> {
     #[inline]
     pub(crate) fn spend(&self, work: usize) -> bool {
         self.work.set(self.work.get().saturating_add(work));
-        if self.work.get() >= WORK_PER_READING {
-            self.work.set(0);
+        if self.work.get() >= self.next_reading.get() {
+            self.next_reading.set(self.work.get().saturating_add(WORK_PER_READING));
             self.has_timed_out.set(self.elapsed() >= self.timeout);
         }
         !self.has_timed_out.get()

@@ -7,6 +7,7 @@
 mod tests;
 
 use nuthatch_proto::ids::Epoch;
+use nuthatch_proto::internal::SlotSet;
 use nuthatch_proto::position::Token;
 use nuthatch_proto::resp::{Args, Protocol, encode_request};
 
@@ -81,6 +82,14 @@ pub enum Control<'a> {
 
     /// Answers OK unless the primary of this epoch has stopped holding writes for the clients that move to it. Needs cluster version 6.
     Holds(Epoch),
+
+    /// The next command is a query, of which the owner runs this encoded round on these slots. It answers with an array: the slots that
+    /// it has read, and their hits. Needs cluster version 7.
+    Share {
+        slots: SlotSet,
+        round: &'a [u8],
+        timeout_ms: u64,
+    },
 }
 
 /// What an entry node asks other members for `CLIENT` and `INFO`.
@@ -219,6 +228,9 @@ impl<'a> Control<'a> {
             Self::Watched => message(&[b"watched"]),
             Self::Cancel => CANCEL.to_vec(),
             Self::Finish => FINISH.to_vec(),
+            Self::Share { slots, round, timeout_ms } => {
+                message(&[b"share", slots.as_bytes(), round, &timeout_ms.to_be_bytes()])
+            }
             Self::Holds(epoch) => message(&[b"holds", &epoch.0.to_be_bytes()]),
         }
     }
@@ -256,6 +268,11 @@ impl<'a> Control<'a> {
             (b"watched", 2) => Self::Watched,
             (b"cancel", 2) => Self::Cancel,
             (b"finish", 2) => Self::Finish,
+            (b"share", 5) => Self::Share {
+                slots: SlotSet::decode(args.at(2))?,
+                round: args.at(3),
+                timeout_ms: number(args.at(4))?,
+            },
             (b"holds", 3) => Self::Holds(Epoch(number(args.at(2))?)),
             _ => return None,
         })

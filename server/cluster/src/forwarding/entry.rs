@@ -14,6 +14,7 @@
 mod blocking;
 mod channel;
 mod channels;
+mod cover;
 mod exchange;
 mod fan_out;
 mod keyed;
@@ -35,6 +36,7 @@ use nuthatch_proto::ids::{Epoch, NodeId};
 pub use self::blocking::{Caller, Drain, Input, Waits};
 pub use self::channel::{Channel, Outcome};
 pub use self::channels::{Channels, History, Profile};
+pub use self::cover::Cover;
 pub use self::exchange::{Barrier, Exchange, Halt, Job, Step};
 pub use self::fan_out::{FanOut, Gathered, Scope};
 pub use self::keyed::{Keyed, KeyedKind, Part, Parts, Repeat};

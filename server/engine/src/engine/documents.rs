@@ -27,6 +27,8 @@ pub struct Documents<'a> {
     holder: Holder,
     on_busy: OnBusy,
     conflict: Cell<Option<Conflict>>,
+    /// If set, a slot that has opened after this value of [`Engine::gate_changes`] counts as shut.
+    pub open_since: Option<u64>,
     has_capacity: &'a dyn Fn(usize, Growth) -> bool,
 }
 
@@ -58,6 +60,7 @@ impl<'a> Documents<'a> {
             holder: Holder::NONE,
             on_busy: OnBusy::Defer,
             conflict: Cell::new(None),
+            open_since: None,
             has_capacity,
         }
     }
@@ -104,7 +107,10 @@ impl Store for Documents<'_> {
     }
 
     fn is_open(&self, slot: Slot) -> bool {
-        self.engine.is_open(slot)
+        match self.open_since {
+            Some(gate_changes) => self.engine.databases.is_open_since(slot, gate_changes),
+            None => self.engine.is_open(slot),
+        }
     }
 
     fn has_capacity(&self, growth: Growth) -> bool {

@@ -43,6 +43,8 @@ pub(crate) struct Databases {
     counts_new: AtomicBool,
     /// How often a gate was opened or shut.
     gate_changes: AtomicU64,
+    /// For each slot, that count after its gate last opened, or `u64::MAX` while it is shut. Absent until a gate is set.
+    opened: OnceLock<Box<[AtomicU64]>>,
 }
 
 impl Databases {
@@ -53,6 +55,7 @@ impl Databases {
             gates: Mutex::default(),
             counts_new: AtomicBool::new(false),
             gate_changes: AtomicU64::new(0),
+            opened: OnceLock::new(),
         };
         if count > 0 {
             databases.create(0);
@@ -155,6 +158,24 @@ impl Databases {
         }
     }
 
+    /// Whether a slot has been open ever since [`Self::gate_changes`] had that value. Once false, it stays so.
+    #[inline]
+    pub(crate) fn is_open_since(&self, slot: Slot, gate_changes: u64) -> bool {
+        self.opened.get().is_none_or(|opened| opened[slot.index()].load(Ordering::Acquire) <= gate_changes)
+    }
+
+    /// Follows the setting of a gate, under the lock `gates`.
+    fn note_opened(&self, slot: Slot, gate: Gate) {
+        let opened =
+            &self.opened.get_or_init(|| (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect())[slot.index()];
+        if gate == Gate::Shut {
+            opened.store(u64::MAX, Ordering::Release);
+        } else if opened.load(Ordering::Relaxed) == u64::MAX {
+            opened.store(self.gate_changes() + 1, Ordering::Release);
+            self.gate_changes.fetch_add(1, Ordering::Release);
+        }
+    }
+
     /// Shuts a slot in every database, unless a command keeps it for longer than that; whether it did.
     pub(crate) fn shut_within(&self, slot: Slot, time: Duration) -> bool {
         let Some(_gates) = self.gates.try_lock_for(time) else { return false };
@@ -167,6 +188,7 @@ impl Databases {
         self.note_gate(slot, Gate::Shut);
         slots.into_iter().for_each(|mut slot| slot.gate = Gate::Shut);
         self.shut[slot.index()].store(true, Ordering::Release);
+        self.note_opened(slot, Gate::Shut);
         true
     }
 
@@ -186,6 +208,7 @@ impl Databases {
             }
         }
         shut.store(gate == Gate::Shut, Ordering::Release);
+        self.note_opened(slot, gate);
         Some(())
     }
 }

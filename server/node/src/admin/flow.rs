@@ -70,7 +70,9 @@ pub(crate) enum Deferral {
     Script,
     /// Other clients' turn, between two steps of KEYS or an `FT.*` command. The session has its progress.
     Step,
-    /// Other nodes, for an `FT.*` command.
+    /// A query's turn, its memory or the shards. The session says which.
+    Query,
+    /// Other nodes, for another `FT.*` command.
     RemoteSearch,
     /// A change of the cluster's users.
     Users(edit::Command),
@@ -101,6 +103,7 @@ impl Deferral {
                 | Self::Position
                 | Self::Memory
                 | Self::Step
+                | Self::Query
         )
     }
 
@@ -137,6 +140,7 @@ impl Deferral {
             | Self::Position
             | Self::Memory
             | Self::Step
+            | Self::Query
             | Self::Script
             | Self::Receipts
             | Self::ClusterExec => false,

@@ -69,7 +69,8 @@ pub(crate) fn is_held(
     {
         return true;
     }
-    if concern == Concern::Other || !pause.has_paused_slots() {
+    let outlasts = session.search.as_ref().is_some_and(|search| search.outlasts_migrations());
+    if concern == Concern::Other || outlasts || !pause.has_paused_slots() {
         return false;
     }
     let queued =

@@ -28,14 +28,22 @@ struct Request {
     is_waiting: bool,
     /// The replies that have arrived from other nodes.
     received: usize,
+    /// What a query keeps between its steps.
+    result: usize,
 }
 
 impl Client {
     fn request<R>(&self, work: impl FnOnce(&mut Request) -> R) -> R {
         let lane = if self.forwarded.is_some() { Lane::Forwarded } else { Lane::Client };
         self.reserved.is_present.store(true, Ordering::Relaxed);
-        let new =
-            || Box::new(Request { reservation: BUDGET.reservation(lane), is_waiting: false, received: 0 });
+        let new = || {
+            Box::new(Request {
+                reservation: BUDGET.reservation(lane),
+                is_waiting: false,
+                received: 0,
+                result: 0,
+            })
+        };
         work(self.reserved.request.lock().get_or_insert_with(new))
     }
 
@@ -58,7 +66,7 @@ impl Client {
         }
         let held = self.request_bytes();
         self.request(|request| {
-            let held = held + request.received;
+            let held = held + request.received + request.result;
             let most = BUDGET.share(Share::Estimate).saturating_sub(held);
             let admission = if bytes > most {
                 request.reservation.hold(held as u64);
@@ -105,6 +113,14 @@ impl Client {
         })
     }
 
+    /// Notes the size of a query's result, which includes the replies that it has received.
+    pub(crate) fn note_result(&self, bytes: usize) {
+        self.request(|request| {
+            request.result = bytes;
+            request.received = 0;
+        });
+    }
+
     /// Makes the reservation as large as the buffers that the request has left, or ends it if those are small.
     #[cold]
     pub(crate) fn settle(&self) {
@@ -118,6 +134,7 @@ impl Client {
                 request.reservation.hold(held as u64);
                 request.is_waiting = false;
                 request.received = 0;
+                request.result = 0;
             });
         } else if self.reserved.is_present.swap(false, Ordering::Relaxed) {
             *self.reserved.request.lock() = None;

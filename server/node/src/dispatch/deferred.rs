@@ -91,6 +91,9 @@ impl Deferred {
         } else if self.command == Deferral::Step {
             yield_now().await;
             Flow::Done
+        } else if let (Deferral::Query, Some(search)) = (self.command, &mut session.search) {
+            search.wait(&session.client).await;
+            Flow::Done
         } else if self.command == Deferral::Position {
             freshness::wait(&thread.node, session).await;
             Flow::Done

@@ -52,6 +52,7 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
         // Otherwise UNSUBSCRIBE would drop a message that was counted, and PING would overtake it.
         return session.client.is_subscribed()
             && !has_read_messages
+            && session.search.is_none()
             && !matches!(
                 command.spec.handler,
                 Handler::Node(NodeCommand::Subscribe | NodeCommand::PSubscribe | NodeCommand::SSubscribe)

@@ -125,8 +125,7 @@ fn next_demand(
     let may_repeat = if reply.is_cut() {
         can_repeat(spec) && written.len() <= read_max
     } else {
-        let is_query = spec.group == Group::Search && spec.flags.contains(Flags::READONLY);
-        written.starts_with(b"-OOM") && (is_query || matches!(spec.handler, Handler::Data(_)))
+        written.starts_with(b"-OOM") && matches!(spec.handler, Handler::Data(_))
     };
     // The whole need is still unknown, so the demand grows with each attempt.
     let least = match session.memory_wait.demand() {

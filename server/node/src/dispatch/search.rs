@@ -4,17 +4,20 @@
 //! transaction or a script it runs in one step. What needs other nodes is left to `net/proxy/search`, which forwards the request to
 //! each primary. A primary answers that with its encoded share.
 
+mod query;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_engine::internal::{Documents, execute};
 use nuthatch_engine::{Conflict, Context, Engine, HeldBack};
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{DataCommand, Flags};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
-use nuthatch_search::{Error, Halt, Merge, Scan, Survey, Sweep, Timer};
+use nuthatch_search::{Edit, Error, Halt, Survey, Sweep, Timer};
 
 use super::batch::Batch;
 use super::command::Command;
@@ -24,10 +27,8 @@ use crate::admin::search::{self, SLICE};
 use crate::admin::{Deferral, Flow};
 use crate::clients::monitors::Sender;
 use crate::ops::indexes::{self, Author};
-use crate::state::search::{Job, Search, Task};
-
-/// Only so many hits count as used. A request for more is a scan, which should protect no key from eviction.
-const USED_MAX: usize = 1024;
+use crate::state::Node;
+use crate::state::search::{Job, Reach, Search, Task};
 
 /// Whether a request may wait.
 #[derive(Clone, Copy)]
@@ -88,8 +89,7 @@ fn advance(
 ) -> Result<(), Stop> {
     let (node, started) = (&*batch.env.thread.node, search.started);
     loop {
-        let is_outdated =
-            search.gate_changes != node.engine.gate_changes() && !matches!(search.job, Job::Merge(_));
+        let is_outdated = search.gate_changes != node.engine.gate_changes() && !search.outlasts_migrations();
         if matches!(search.job, Job::Start) || is_outdated {
             search.gate_changes = node.engine.gate_changes();
             match begin(batch, search, command, mode, reply)? {
@@ -100,7 +100,10 @@ fn advance(
         if let Job::Remote(_) = search.job {
             return Err(Stop::Wait(Deferral::RemoteSearch));
         }
-        if route::lacks_its_shard(&batch.env, batch.engine) {
+        if let Job::Failed(error) = &mut search.job {
+            return Err(Stop::Fail(std::mem::take(error)));
+        }
+        if !search.outlasts_migrations() && route::lacks_its_shard(&batch.env, batch.engine) {
             return Err(Stop::Fail(route::error_text(node, batch.session, &Redirect::ClusterDown)));
         }
         let elapsed = || started.elapsed();
@@ -110,10 +113,12 @@ fn advance(
             search.timeout,
         );
         let mut conflict = None;
-        let halt = match step(batch, search, command, mode, &timer, &mut conflict, reply) {
-            Ok(()) => return Ok(()),
-            Err(halt) => halt,
+        let outcome = if let Job::Query(_) = search.job {
+            query::step(batch, search, command, mode, timer, &mut conflict, reply)
+        } else {
+            step(batch, search, command, mode, &timer, &mut conflict, reply)
         };
+        let Err(halt) = outcome else { return Ok(()) };
         let deferral = match halt {
             Halt::Outdated if node.pause.has_it_miss_slots(batch.env.now) => {
                 search.job = Job::Start;
@@ -124,6 +129,7 @@ fn advance(
                 Deferral::Step
             }
             Halt::Failed(error) => return Err(error.into()),
+            Halt::Yield if search.wait.is_some() => Deferral::Query,
             Halt::Yield => Deferral::Step,
             Halt::Reserved => conflict.map_or(Deferral::Step, Deferral::Conflict),
             Halt::Full => {
@@ -164,25 +170,17 @@ fn begin(
 ) -> Result<Option<Job>, Stop> {
     let (thread, session, author) = (batch.env.thread, &*batch.session, author(batch));
     let (node, db) = (&*thread.node, session.db);
-    if author == Author::Primary && node.in_cluster() {
-        tracing::warn!(
-            command = spec.name,
-            "Skipped a change of search indexes, which a cluster does not import"
-        );
+    let deletes_keys =
+        spec.name == "ft.dropindex" && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"DD"));
+    if author == Author::Primary && spec.flags.contains(Flags::WRITE) && !deletes_keys {
+        thread.tap.log_writes();
+        indexes::import::replay(node, db, spec, args);
         reply.ok();
         return Ok(None);
     }
     let sender = if let Mode::AtOnce(sender, _) = mode { sender } else { Sender::Client };
-    let task = match search::prepare(node, session, spec, args, sender) {
-        Ok(task) => task,
-        // A replica's snapshot may be newer than this command.
-        Err(error) if author == Author::Primary && error == Error::UnknownIndex.to_string() => {
-            reply.ok();
-            return Ok(None);
-        }
-        Err(error) => return Err(Stop::Fail(error)),
-    };
-    search.timeout = search::timeout(node, &task);
+    let task = search::prepare(node, session, spec, args, sender).map_err(Stop::Fail)?;
+    search.timeout = search.timeout.min(search::timeout(node, &task));
     let may_forward =
         node.in_cluster() && session.client.forwarded.is_none() && matches!(mode, Mode::InSteps);
     match task {
@@ -209,33 +207,34 @@ fn begin(
             }
             outcome?;
         }
-        Task::Create(_) | Task::Drop(_) | Task::DropWithDocuments(_) if may_forward => {
+        Task::Edit(_) | Task::DropWithDocuments(_) if may_forward => {
             return Ok(Some(Job::Remote(task)));
         }
         Task::DropWithDocuments(schema) if is_share(batch, mode) || !node.in_cluster() => {
             return Ok(Some(Job::Sweep(Sweep::new(schema))));
         }
-        Task::Create(_) | Task::Drop(_) | Task::DropWithDocuments(_) if node.in_cluster() => {
-            return Err(Refusal::NotInTransaction.into());
-        }
-        Task::Create(schema) => {
+        Task::Edit(edit) if !node.in_cluster() => {
             thread.tap.log_writes();
-            indexes::create(node, db, schema, author).map(|()| reply.ok())?;
+            indexes::apply(node, db, &edit, author).map(|()| reply.ok())?;
         }
-        Task::Drop(schema) | Task::DropWithDocuments(schema) => {
-            thread.tap.log_writes();
-            indexes::remove(node, db, schema.name(), author).map(|()| reply.ok())?;
-        }
+        Task::Edit(_) | Task::DropWithDocuments(_) => return Err(Refusal::NotInTransaction.into()),
         Task::Info(_) | Task::Query(..) if may_forward && (node.is_sharded() || session.proxy.is_some()) => {
-            return Ok(Some(Job::Remote(task)));
+            let Task::Query(index, request) = task else { return Ok(Some(Job::Remote(task))) };
+            return Ok(Some(query::begin(batch, index, request, Reach::Shards)));
         }
         Task::Info(_) | Task::Query(..) if !is_share(batch, mode) && !has_all_slots(batch) => {
             return Err(Refusal::NeedsAllShards.into());
         }
         Task::Info(index) => {
-            return Ok(Some(Job::Survey(Survey::new(Arc::clone(&index)), Arc::clone(index.schema()))));
+            return Ok(Some(Job::Survey(
+                Box::new(Survey::new(Arc::clone(&index))),
+                Arc::clone(index.schema()),
+            )));
         }
-        Task::Query(index, request) => return Ok(Some(Job::Scan(Scan::new(index, request)))),
+        Task::Query(index, request) => {
+            let reach = if is_share(batch, mode) { Reach::Share } else { Reach::Local };
+            return Ok(Some(query::begin(batch, index, request, reach)));
+        }
     }
     Ok(None)
 }
@@ -246,11 +245,37 @@ fn has_all_slots(batch: &Batch<'_>) -> bool {
         || (thread.routes().primaries.len() == 1 && thread.served_slots().is_some())
 }
 
-/// Goes on with the job until it has answered the request.
+/// Runs work on the keys of the session's database, and notes the conflict that has stopped it.
+fn with_documents<R>(
+    batch: &mut Batch<'_>,
+    mode: Mode<'_>,
+    conflict: &mut Option<Conflict>,
+    work: impl FnOnce(&mut Documents<'_>, &mut Context<'_>) -> R,
+) -> R {
+    let node = &*batch.env.thread.node;
+    let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+    match mode {
+        Mode::AtOnce(_, held) => cx.hold_back(held),
+        Mode::InSteps => cx.set_on_busy(batch.env.on_busy),
+    }
+    let has_capacity = |db, growth| indexes::has_capacity(node, db, growth);
+    let mut documents = Documents::of_command(&node.engine, &cx, batch.session.db, &has_capacity);
+    let outcome = work(&mut documents, &mut cx);
+    *conflict = documents.take_conflict().or(cx.take_conflict());
+    outcome
+}
+
+/// Fails if a job that began at this count of gate changes may have missed a slot.
+fn check_slots(node: &Node, gate_changes: u64, now: Timestamp) -> Result<(), Halt> {
+    let have_changed = node.engine.gate_changes() != gate_changes || node.pause.has_it_miss_slots(now);
+    if have_changed { Err(Halt::Outdated) } else { Ok(()) }
+}
+
+/// Goes on with a survey or a sweep until it has answered the request.
 fn step(
     batch: &mut Batch<'_>,
     search: &mut Search,
-    Command { spec, args, .. }: Command<'_>,
+    Command { spec, .. }: Command<'_>,
     mode: Mode<'_>,
     timer: &Timer<'_>,
     conflict: &mut Option<Conflict>,
@@ -260,68 +285,33 @@ fn step(
     let (is_share, author) = (is_share(batch, mode), author(batch));
     let (thread, session, now) = (batch.env.thread, &*batch.session, batch.env.now);
     let (node, db) = (&*thread.node, session.db);
-    let mut cx = batch.engine.context(thread, now);
-    match mode {
-        Mode::AtOnce(_, held) => cx.hold_back(held),
-        Mode::InSteps => cx.set_on_busy(batch.env.on_busy),
-    }
-    let has_capacity = |db, growth| indexes::has_capacity(node, db, growth);
-    let documents = Documents::of_command(&node.engine, &cx, db, &has_capacity);
     let gate_changes = search.gate_changes;
-    let check_slots = || {
-        let have_changed = node.engine.gate_changes() != gate_changes || node.pause.has_it_miss_slots(now);
-        if have_changed { Err(Halt::Outdated) } else { Ok(()) }
-    };
-    let mut run = || loop {
-        match &mut search.job {
-            Job::Start | Job::Remote(_) => return Err(Halt::Yield),
-            Job::Scan(scan) => {
-                let outcome = scan.step(&documents, timer);
-                search.exempt.resize(scan.bytes());
-                let hits = outcome?;
-                check_slots()?;
-                for key in hits.keys().take(USED_MAX) {
-                    documents.note_use(&mut cx, key);
-                }
-                if is_share {
-                    reply.bulk(&hits.encode());
-                    return Ok(());
-                }
-                search.job = Job::Merge(Merge::new(Arc::clone(scan.request()), hits));
+    with_documents(batch, mode, conflict, |documents, cx| match &mut search.job {
+        Job::Start | Job::Query(_) | Job::Remote(_) | Job::Failed(_) => Err(Halt::Yield),
+        Job::Survey(survey, schema) => {
+            let summary = survey.step(documents, timer)?;
+            check_slots(node, gate_changes, now)?;
+            if is_share {
+                reply.bulk(&summary.encode());
+            } else {
+                summary.write(schema, reply);
             }
-            Job::Merge(merge) => {
-                let outcome = merge.step(timer);
-                search.exempt.resize(merge.bytes());
-                return Ok(search::answer(node, session, args.at(1), outcome?, reply)?);
-            }
-            Job::Survey(survey, schema) => {
-                let summary = survey.step(&documents, timer)?;
-                check_slots()?;
-                if is_share {
-                    reply.bulk(&summary.encode());
-                } else {
-                    summary.write(schema, reply);
-                }
-                return Ok(());
-            }
-            Job::Sweep(sweep) => {
-                while sweep.step(&documents, |key| delete(&node.engine, &mut cx, db, key))? {
-                    timer.check()?;
-                }
-                check_slots()?;
-                if !is_share {
-                    thread.tap.log_writes();
-                    // Another client may have dropped it meanwhile.
-                    let _ = indexes::remove(node, db, args.at(1), author);
-                }
-                reply.ok();
-                return Ok(());
-            }
+            Ok(())
         }
-    };
-    let outcome = run();
-    *conflict = documents.take_conflict().or(cx.take_conflict());
-    outcome
+        Job::Sweep(sweep) => {
+            while sweep.step(documents, |key| delete(&node.engine, cx, db, key))? {
+                timer.check()?;
+            }
+            check_slots(node, gate_changes, now)?;
+            if !is_share {
+                thread.tap.log_writes();
+                // Another client may have dropped it meanwhile.
+                let _ = indexes::apply(node, db, &Edit::drop_of(sweep.schema()), author);
+            }
+            reply.ok();
+            Ok(())
+        }
+    })
 }
 
 fn delete(engine: &Engine, cx: &mut Context<'_>, db: usize, key: &[u8]) -> Result<(), Halt> {

@@ -427,7 +427,7 @@ impl<'a> Connection<'a> {
         let on_eof = if deferred.command == Deferral::Memory {
             OnEof::Unnoticed
         } else {
-            if deferred.command != Deferral::Step {
+            if deferred.command != Deferral::Step && session.search.is_none() {
                 socket.settle();
             }
             if deferred.only_waits() { OnEof::Close } else { OnEof::Continue }
@@ -444,6 +444,8 @@ impl<'a> Connection<'a> {
             let mut wait = pin!(async {
                 if let Some(links) = links.filter(|_| deferred.command == Deferral::RemoteSearch) {
                     Box::pin(links.search(session, deferred.args.as_args(), &mut replies)).await;
+                } else if let Some(links) = links.filter(|_| deferred.command == Deferral::Query) {
+                    Box::pin(links.ask_shards(session, deferred.args.as_args())).await;
                 }
                 deferred.run(thread, session, &definitions, &mut replies, &mut held).await
             });

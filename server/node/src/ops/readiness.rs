@@ -3,14 +3,18 @@
 //! Only the node's own state counts. If readiness depended on other shards or on the Raft majority, one failure would take
 //! every node out of a load balancer.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use nuthatch_cluster::rebalance::Scope;
 use nuthatch_cluster::replication::Role;
 use nuthatch_cluster::topology::{Layout, Shard};
 
+use super::indexes;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::View;
 use crate::state::Node;
 use crate::state::shutdown::Stage;
+use crate::sys::headroom;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readiness {
@@ -22,6 +26,8 @@ pub(crate) enum Readiness {
     Joining,
     /// It may lack writes of its shard or its primary.
     CatchingUp,
+    /// It has its data, and is rebuilding its search indexes.
+    Indexing,
     /// An operator has drained it or its shard, or is removing it.
     Draining,
     Stopping,
@@ -40,7 +46,26 @@ fn awaits_data(cluster: &MetadataHandle, view: &View, shard: &Shard) -> bool {
 }
 
 impl Readiness {
+    /// Only a build that follows another reason counts, because `FT.CREATE` would take all nodes out at once. Periodic work calls
+    /// this too, so that the answer does not depend on when probes come.
     pub(crate) fn of(node: &Node) -> Self {
+        let readiness = Self::of_data(node);
+        let awaits_indexes = &node.role.awaits_indexes;
+        if matches!(readiness, Self::Loading | Self::Joining | Self::CatchingUp) {
+            awaits_indexes.store(true, Relaxed);
+        } else if readiness == Self::Ready && awaits_indexes.load(Relaxed) {
+            // A build that does not fit would keep the node out for good.
+            let may_grow =
+                |db, growth| indexes::has_capacity(node, db, growth) || headroom::must_pause_applying();
+            if node.engine.is_building_indexes(&may_grow) {
+                return Self::Indexing;
+            }
+            awaits_indexes.store(false, Relaxed);
+        }
+        readiness
+    }
+
+    fn of_data(node: &Node) -> Self {
         if node.is_ending() || node.ending.last().stage != Stage::Over {
             return Self::Stopping;
         }
@@ -84,6 +109,7 @@ impl Readiness {
             Self::Loading => "loading",
             Self::Joining => "joining",
             Self::CatchingUp => "catching up",
+            Self::Indexing => "indexing",
             Self::Draining => "draining",
             Self::Stopping => "stopping",
         }

@@ -294,6 +294,7 @@ fn swap(
 /// Adopts what came with the keys, under the global lock.
 fn install(node: &Node, loaded: &Loaded, position: &Position) {
     libraries::install(node, loaded.libraries.clone());
+    node.role.awaits_indexes.store(true, Ordering::Relaxed);
     if !node.in_cluster() {
         let Position { replid, offset } = position.clone();
         let position = backlog::Position {

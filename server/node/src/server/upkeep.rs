@@ -16,6 +16,7 @@ use crate::cluster::metadata::shared::View;
 use crate::net::balancer::Balancer;
 use crate::net::io_thread::IoThread;
 use crate::ops::clock::Watcher;
+use crate::ops::readiness::Readiness;
 use crate::state::Node;
 use crate::state::shutdown::Stage;
 use crate::sys::{clock, memory, timer};
@@ -77,6 +78,7 @@ pub(crate) async fn watch(node: &Arc<Node>, threads: &[IoThread]) {
         }
         node.freeing.control.set_loading(is_loading(node));
         node.freeing.control.set_paused(node.pause.is_on(now));
+        Readiness::of(node);
         node.update_history_time();
         node.effects.feed.resize_backlog(node.config.settings().replication.backlog);
         node.effects.feed.note_memory();

@@ -1,21 +1,31 @@
 //! The state of `FT.*` commands: a client's request in progress, and the node's cursors.
 
+mod memory;
+pub(crate) mod queue;
+
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nuthatch_cluster::internal::property;
 use nuthatch_cluster::topology::Topology;
-use nuthatch_search::{Cursors, Definitions, Index, Merge, Request, Scan, Schema, Survey, Sweep};
+use nuthatch_proto::internal::SlotSet;
+use nuthatch_search::{
+    Cursors, Definitions, Edit, Error, Index, Merge, Request, Round, Scan, Schema, Survey, Sweep,
+};
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
+use self::memory::ResultMemory;
+use self::queue::Ticket;
+use crate::clients::Client;
 use crate::sys::clock;
 use crate::sys::memory::Exempt;
 
 /// A request that is valid and permitted.
 pub(crate) enum Task {
     List,
-    Create(Arc<Schema>),
-    Drop(Arc<Schema>),
+    Edit(Edit),
     /// `FT.DROPINDEX DD`.
     DropWithDocuments(Arc<Schema>),
     Info(Arc<Index>),
@@ -28,12 +38,48 @@ pub(crate) enum Task {
 pub(crate) enum Job {
     /// The request is to begin, or to begin again.
     Start,
-    Scan(Scan),
-    Merge(Merge),
-    Survey(Survey, Arc<Schema>),
+    Query(Box<Query>),
+    Survey(Box<Survey>, Arc<Schema>),
     Sweep(Sweep),
     /// It waits for other nodes.
     Remote(Task),
+    /// A wait has ended with this error reply.
+    Failed(String),
+}
+
+/// An `FT.SEARCH` or `FT.AGGREGATE`.
+pub(crate) struct Query {
+    pub(crate) index: Arc<Index>,
+    pub(crate) request: Arc<Request>,
+    pub(crate) reach: Reach,
+    pub(crate) merge: Merge,
+    pub(crate) stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// This node scans and merges.
+    Local,
+    /// It merges what the shards scan.
+    Shards,
+    /// It scans one round for another node.
+    Share,
+}
+
+/// How far the current round has got.
+pub(crate) enum Stage {
+    Asking,
+    Scanning(Box<Scan>),
+    Merging,
+}
+
+/// What a query needs before its next step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Turn,
+    /// So many bytes in all.
+    Memory(usize),
+    Shards,
 }
 
 /// A request between two of its steps.
@@ -45,8 +91,11 @@ pub(crate) struct Search {
     pub(crate) timeout: Duration,
     /// The engine's count when the job began. A slot that comes or goes meanwhile would be seen in part.
     pub(crate) gate_changes: u64,
-    /// A result evicts no keys.
-    pub(crate) exempt: Exempt,
+    /// What the entry node has asked for, from cluster version 7 on.
+    pub(crate) share: Option<(SlotSet, Round)>,
+    pub(crate) wait: Option<Wait>,
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) memory: ResultMemory,
 }
 
 impl std::fmt::Debug for Search {
@@ -57,8 +106,49 @@ impl std::fmt::Debug for Search {
 
 impl Search {
     pub(crate) fn new(began: Duration) -> Self {
-        let (started, exempt) = (clock::monotonic(), Exempt::default());
-        Self { job: Job::Start, started, began, timeout: Duration::MAX, gate_changes: 0, exempt }
+        Self {
+            job: Job::Start,
+            started: clock::monotonic(),
+            began,
+            timeout: Duration::MAX,
+            gate_changes: 0,
+            share: None,
+            wait: None,
+            ticket: None,
+            memory: ResultMemory::default(),
+        }
+    }
+
+    /// Whether it has begun, and goes on while this node's slots come and go.
+    pub(crate) fn outlasts_migrations(&self) -> bool {
+        match &self.job {
+            Job::Query(query) => query.reach == Reach::Shards || self.share.is_some(),
+            Job::Failed(_) => true,
+            Job::Start | Job::Survey(..) | Job::Sweep(_) | Job::Remote(_) => false,
+        }
+    }
+
+    /// Waits for its turn or its memory.
+    pub(crate) async fn wait(&mut self, client: &Client) {
+        let time_left = self.time_left();
+        let outcome = match (self.wait.take(), &self.ticket) {
+            (Some(Wait::Turn), Some(ticket)) => {
+                timeout(time_left, ticket.wait(time_left)).await.unwrap_or(Err(Error::Timeout))
+            }
+            (Some(Wait::Memory(bytes)), _) => {
+                match timeout(time_left, poll_fn(|cx| self.memory.poll_reserve(client, cx.waker(), bytes)))
+                    .await
+                {
+                    Ok(true) => Ok(()),
+                    Ok(false) => Err(Error::NoMemory),
+                    Err(_) => Err(Error::Timeout),
+                }
+            }
+            (Some(Wait::Turn | Wait::Shards) | None, _) => Ok(()),
+        };
+        if let Err(error) = outcome {
+            self.job = Job::Failed(error.to_string());
+        }
     }
 
     pub(crate) fn time_left(&self) -> Duration {
@@ -82,11 +172,17 @@ impl OpenCursors {
 
 /// The indexes of a cluster.
 pub(crate) fn of_topology(topology: &Topology) -> Definitions {
+    let mut definitions = stored_in(topology);
+    definitions.remove_dangling_aliases();
+    definitions
+}
+
+/// Also has any alias that was added while its index was dropped. The next change removes that alias.
+pub(crate) fn stored_in(topology: &Topology) -> Definitions {
     let mut definitions = Definitions::default();
     for (db, text) in property::search_indexes(topology) {
-        match Schema::decode(text) {
-            Ok(schema) => definitions.insert(db, schema.into()),
-            Err(error) => tracing::error!(db, %error, "Cannot read a search index of the cluster"),
+        if let Err(error) = definitions.insert_text(db, text) {
+            tracing::error!(db, %error, "Cannot read a search index of the cluster");
         }
     }
     definitions

@@ -31,6 +31,8 @@ struct Term {
     rows: Posting,
     /// The number of its stem. A stem is a term of its own, which has the rows of all its words.
     stem: u32,
+    /// A bit for each byte that the tag's first row has in upper case. The last bit stands for all further bytes.
+    capitals: u32,
 }
 
 pub(crate) struct Dictionary {
@@ -52,11 +54,13 @@ impl Posting {
         }
     }
 
-    pub(crate) fn append_to(&self, list: &mut Vec<u32>) {
+    pub(crate) fn add_to(&self, all: &mut RoaringBitmap) {
         match self {
             Self::Empty => {}
-            Self::One(row) => list.push(*row),
-            Self::Many(rows) => list.extend(&**rows),
+            Self::One(row) => _ = all.insert(*row),
+            // A union copies the rows that are there already.
+            Self::Many(rows) if rows.len() < 64 => all.extend(&**rows),
+            Self::Many(rows) => *all |= &**rows,
         }
     }
 
@@ -139,6 +143,26 @@ impl Dictionary {
         &self.terms[term as usize].rows
     }
 
+    /// A tag as its first row has it.
+    #[inline]
+    pub(super) fn spelling(&self, term: u32) -> impl Iterator<Item = u8> {
+        let Term { text, capitals, .. } = &self.terms[term as usize];
+        let spell = move |(at, byte): (usize, &u8)| {
+            if capitals >> at.min(31) & 1 == 1 { byte.to_ascii_uppercase() } else { *byte }
+        };
+        text.iter().enumerate().map(spell)
+    }
+
+    /// Follows [`Self::add`]. Returns whether [`Self::spelling`] gives this text for as long as the row exists.
+    pub(super) fn note_spelling(&mut self, term: u32, text: &[u8]) -> bool {
+        if let Term { rows: Posting::One(_), capitals, .. } = &mut self.terms[term as usize] {
+            let bits =
+                text.iter().enumerate().map(|(at, byte)| u32::from(byte.is_ascii_uppercase()) << at.min(31));
+            *capitals = bits.fold(0, |all, bit| all | bit);
+        }
+        self.spelling(term).eq(text.iter().copied())
+    }
+
     /// All terms but the stems, with their numbers.
     pub(crate) fn words(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let is_word = |term: &Term| term.stem != IS_STEM && !matches!(term.rows, Posting::Empty);
@@ -162,7 +186,7 @@ impl Dictionary {
     }
 
     fn create(&mut self, text: &[u8], stem: u32) -> u32 {
-        let term = Term { text: text.into(), rows: Posting::Empty, stem };
+        let term = Term { text: text.into(), rows: Posting::Empty, stem, capitals: 0 };
         let number = self.free.pop().unwrap_or(self.terms.len() as u32);
         match self.terms.get_mut(number as usize) {
             Some(free) => *free = term,

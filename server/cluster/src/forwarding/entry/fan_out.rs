@@ -14,7 +14,7 @@ use nuthatch_proto::slot::SLOT_COUNT;
 use super::channel::Outcome;
 use super::exchange::{Next, Progress};
 use super::writes::{FormerWrites, Writes};
-use super::{Buffer, Channels, Halt, Host, Job, Routes, Step, is_uncertain, scan};
+use super::{Buffer, Channels, Cover, Halt, Host, Job, Routes, Step, is_uncertain, scan};
 use crate::forwarding::control::Control;
 use crate::forwarding::replies::integer;
 use crate::topology::NodeState;
@@ -29,6 +29,8 @@ pub enum Scope {
     Slots,
     /// The same for a SCAN with these arguments.
     Scan(OwnedArgs),
+    /// The owners of a query's slots, until each slot is answered once.
+    Cover(Cover),
     /// The primaries that have the client's writes.
     Written,
     /// The primaries, and if they all succeed, the other members.
@@ -71,7 +73,7 @@ pub struct FanOut {
     command: Vec<u8>,
     writes: bool,
     is_insync: bool,
-    /// By the fingerprint of each shard's slots.
+    /// By the fingerprint of each shard's slots. Those of a [`Cover`] are numbered.
     replies: BTreeMap<u64, Range<usize>>,
     /// The channel of each reply that is still to come, and the fingerprint unless it answers a check.
     expected: VecDeque<(usize, Option<u64>)>,
@@ -99,10 +101,12 @@ impl FanOut {
     fn targets<H: Host>(&self, channels: &mut Channels<H>, routes: &Routes) -> BTreeMap<NodeId, u64> {
         let mut nodes = Vec::new();
         match self.scope {
-            Scope::Slots | Scope::Scan(_) if routes.topology.assigned() < usize::from(SLOT_COUNT) => {
+            Scope::Slots | Scope::Scan(_) | Scope::Cover(_)
+                if routes.topology.assigned() < usize::from(SLOT_COUNT) =>
+            {
                 return BTreeMap::new();
             }
-            Scope::Primaries | Scope::Slots | Scope::Scan(_) | Scope::Members => {
+            Scope::Primaries | Scope::Slots | Scope::Scan(_) | Scope::Cover(_) | Scope::Members => {
                 return routes.primaries.clone();
             }
             Scope::Home => {}
@@ -128,6 +132,17 @@ impl FanOut {
 
     fn note_outcome<H: Host>(&mut self, channels: &mut Channels<H>, routes: &Rc<Routes>, outcome: Outcome) {
         let Some((index, slots)) = self.expected.pop_front() else { return };
+        if let (Scope::Cover(cover), Outcome::Answered(reply)) = (&mut self.scope, &outcome) {
+            if cover.accept(&channels.kept[reply.clone()]) {
+                self.replies.insert(self.replies.len() as u64, reply.clone());
+            }
+            if cover.missing.is_empty() {
+                // After an error, the caller drops the channels with their outstanding replies.
+                self.expected.clear();
+                self.attempt = Attempt::Complete;
+            }
+            return;
+        }
         match (outcome, slots) {
             _ if matches!(self.attempt, Attempt::Telling(_)) => {}
             (Outcome::Answered(reply), Some(slots)) => {
@@ -194,7 +209,7 @@ impl<H: Host> Job<H> for FanOut {
             self.command = scan::request(&routes, args.as_args());
             self.replies.clear();
         }
-        let targets = self.targets(channels, &routes);
+        let mut targets = self.targets(channels, &routes);
         self.attempt = Attempt::Complete;
         if targets.is_empty() {
             let is_lost = routes.topology.assigned() < usize::from(SLOT_COUNT)
@@ -202,7 +217,14 @@ impl<H: Host> Job<H> for FanOut {
             self.attempt = if is_lost { Attempt::Hopeless } else { Attempt::Incomplete };
             return;
         }
-        self.replies.retain(|slots, _| targets.values().any(|current| current == slots));
+        let mut shares = BTreeMap::new();
+        if let Scope::Cover(cover) = &self.scope {
+            shares = cover.requests(&routes.ranges, channels.host.now());
+            targets.retain(|node, _| shares.contains_key(node));
+            self.attempt = Attempt::Incomplete;
+        } else {
+            self.replies.retain(|slots, _| targets.values().any(|current| current == slots));
+        }
         if self.replies.is_empty() {
             channels.kept.clear();
         }
@@ -212,6 +234,12 @@ impl<H: Host> Job<H> for FanOut {
                 continue;
             }
             let index = channels.to(&routes, node);
+            if let Some(share) = shares.get(&node) {
+                channels.open[index].send(share, 0);
+                channels.open[index].send(&self.command, 1);
+                self.expected.push_back((index, None));
+                continue;
+            }
             let check = Control::Check(Some(slots)).encode();
             let check = matches!(self.scope, Scope::Slots | Scope::Scan(_)).then_some((&check[..], None));
             let command = (!self.replies.contains_key(&slots)).then_some((&self.command[..], Some(slots)));
@@ -227,7 +255,11 @@ impl<H: Host> Job<H> for FanOut {
         loop {
             while let Some(&(index, _)) = self.expected.front() {
                 let outcome = progress.receive(channels, index)?;
+                let replies = self.replies.len();
                 self.note_outcome(channels, &progress.routes, outcome);
+                if matches!(self.scope, Scope::Cover(_)) && self.replies.len() > replies {
+                    progress.refused_since = None;
+                }
             }
             match self.attempt {
                 Attempt::Complete => {

@@ -29,6 +29,8 @@ pub struct Routes {
     pub topology: Arc<Topology>,
     /// The primaries that own slots, each with a fingerprint of its slots.
     pub primaries: BTreeMap<NodeId, u64>,
+    /// The first slot, last slot and primary of each range.
+    pub(super) ranges: Vec<(Slot, Slot, NodeId)>,
     /// A slot of this node's shard, if that has any. Its owner answers commands without keys.
     pub home: Slot,
     /// The primary of the single layout from cluster version 5 on. It orders all messages.
@@ -39,7 +41,9 @@ pub struct Routes {
 impl Routes {
     pub fn new(topology: Arc<Topology>, me: NodeId, raft_id: Option<RaftId>) -> Self {
         let mut primaries = BTreeMap::new();
+        let mut ranges = Vec::new();
         for (range, shard) in topology.ranges() {
+            ranges.push((range.first(), range.last(), shard.primary.node));
             // FNV-1a, because all releases must compute the same value.
             let hash: &mut u64 = primaries.entry(shard.primary.node).or_insert(0xcbf2_9ce4_8422_2325);
             for slot in [range.first(), range.last()] {
@@ -53,6 +57,7 @@ impl Routes {
             me,
             topology,
             primaries,
+            ranges,
             home: home.unwrap_or(FIRST_SLOT),
             sole_primary,
             are_gates_open: Cell::new(false),

@@ -15,6 +15,7 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
+use nuthatch_search::Round;
 
 use super::watch;
 use crate::admin::{Call, Deferral, Flow, queries};
@@ -26,6 +27,7 @@ use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::blocked::Resumption;
+use crate::state::search::Search;
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::sys::memory::BUDGET;
@@ -67,7 +69,9 @@ pub(in crate::dispatch) fn admit(
             Handler::Keyspace(KeyspaceCommand::FtCursorRead | KeyspaceCommand::FtCursorDel)
         )
         || matches!(spec.routing, Routing::FanOut(Targets::Members, _))
-        || thread.served_slots().is_some();
+        || thread.served_slots().is_some()
+        || (session.search.as_ref().is_some_and(|search| search.outlasts_migrations())
+            && !thread.node.engine.is_passive());
     if may_run && !session.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }
 }
 
@@ -158,6 +162,15 @@ pub(in crate::dispatch) fn apply(
                 current < epoch || (current == epoch && node.pause.awaits_reattachment(clock::now()))
             });
             if is_waiting { reply.ok() } else { try_again(&mut reply) }
+        }
+        Control::Share { slots, round, timeout_ms } => {
+            let Some(round) = Round::decode(round) else { return Flow::Close };
+            let timeout = Duration::from_millis(timeout_ms);
+            session.search = Some(Box::new(Search {
+                share: Some((slots, round)),
+                timeout,
+                ..Search::new(clock::since_epoch())
+            }));
         }
         // The command has ended by itself.
         Control::Cancel | Control::Finish => {}

@@ -10,22 +10,21 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
 use nuthatch_cluster::forwarding::entry::{
-    Caller, Channel, Exchange, FanOut, Gathered, Halt, Host, Profile, ReadRules, Scope, Step,
+    Caller, Channel, Cover, Exchange, FanOut, Gathered, Halt, Host, Profile, ReadRules, Scope, Step,
 };
-use nuthatch_cluster::forwarding::replies::string;
+use nuthatch_cluster::forwarding::replies::{elements, string};
+use nuthatch_cluster::replication::timing::Time;
 use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
-use nuthatch_search::{self as search, Error, Merge, Summary, Timer};
-use tokio::task::yield_now;
+use nuthatch_search::{Error, Round, Summary};
 use tokio::time::timeout;
 
 use super::host::Entry;
 use super::{Channels, Links, query};
-use crate::admin::search::{SLICE, answer, cursor_holders};
+use crate::admin::search::{cursor_holders, forwarded_words};
 use crate::ops::indexes;
-use crate::state::search::{Job, Search, Task};
+use crate::state::search::{Job, Search, Stage, Task, Wait};
 use crate::state::session::Session;
-use crate::sys::headroom;
-use crate::sys::memory::Exempt;
+use crate::sys::clock;
 
 const UNAVAILABLE: &str = "CLUSTERDOWN A shard's primary is unavailable (see proxy-timeout)";
 const NOT_ACTIVE: &str = "READONLY This cluster is not the active one. See `nuthatch standby status`";
@@ -46,6 +45,48 @@ impl Links {
         }
     }
 
+    /// Gets the shares of a round, if the session's query waits for them.
+    pub(in crate::net) async fn ask_shards(self: &Rc<Self>, session: &mut Session, args: Args<'_>) {
+        let Some(mut search) = session.search.take_if(|search| search.wait == Some(Wait::Shards)) else {
+            return;
+        };
+        let time_left = search.time_left();
+        if let Job::Query(query) = &mut search.job {
+            let task = Task::Query(Arc::clone(&query.index), Arc::clone(&query.request));
+            let mut request = Vec::new();
+            encode_request(&mut request, &forwarded_words(&task, args));
+            let round = query.merge.round();
+            let end = Time(clock::lease()).after(time_left.as_millis().try_into().unwrap_or(u64::MAX));
+            let scope = if *round == Round::Whole {
+                Scope::Slots
+            } else {
+                Scope::Cover(Cover { missing: round.slots(), round: round.encode(), end })
+            };
+            search.memory.lend(&session.client);
+            match timeout(time_left, self.gather(session, scope, &request)).await {
+                Ok(Ok(shares)) => {
+                    query.merge.receive_shares(shares);
+                    query.stage = Stage::Merging;
+                    search.memory.hold(&session.client, query.merge.bytes());
+                }
+                // The alias's former index may have been dropped meanwhile.
+                Ok(Err(_))
+                    if indexes::has_moved(
+                        &self.thread.node,
+                        session.db,
+                        args.at(1),
+                        query.index.schema(),
+                    ) =>
+                {
+                    search.job = Job::Start
+                }
+                Ok(Err(error)) => search.job = Job::Failed(error),
+                Err(_) => search.job = Job::Failed(Error::Timeout.to_string()),
+            }
+        }
+        session.search = Some(search);
+    }
+
     /// The error is the reply.
     async fn run_task(
         self: &Rc<Self>,
@@ -57,68 +98,40 @@ impl Links {
         let (node, db) = (&*self.thread.node, session.db);
         let Job::Remote(task) = &search.job else { return Ok(()) };
         let mut request = Vec::new();
-        encode_request(&mut request, &Vec::from_iter(args.iter()));
-        let change = match task {
-            Task::List => return Ok(()),
+        encode_request(&mut request, &forwarded_words(task, args));
+        match task {
+            Task::List | Task::Query(..) => return Ok(()),
             Task::ReadCursor(id, _) | Task::DeleteCursor(id) => {
                 return self.ask_holder(session, *id, &request, reply).await;
             }
             Task::Info(index) => {
-                let summary = Summary::of_shards(&self.gather(session, &request).await?);
+                let summary = Summary::of_shards(&self.gather(session, Scope::Slots, &request).await?);
                 summary.map_err(|error| error.to_string())?.write(index.schema(), reply);
                 return Ok(());
             }
-            Task::Query(_, plan) => {
-                let mut merge = Merge::of_shards(Arc::clone(plan), self.gather(session, &request).await?);
-                let (elapsed, mut exempt) = (|| search.started.elapsed(), Exempt::default());
-                loop {
-                    exempt.resize(merge.bytes());
-                    let outcome = merge.step(&Timer::new(&elapsed, SLICE, search.timeout));
-
-                    headroom::release();
-                    match outcome {
-                        Ok(result) => {
-                            return answer(node, session, args.at(1), result, reply)
-                                .map_err(|error| error.to_string());
-                        }
-                        Err(search::Halt::Failed(Error::NoMemory)) => {
-                            let lacked = headroom::take_lacked();
-                            if lacked == 0
-                                || !poll_fn(|cx| session.client.poll_reserve(cx.waker(), lacked, 0)).await
-                            {
-                                return Err(Error::NoMemory.to_string());
-                            }
-                            headroom::resume_after_wait(lacked);
-                            session.client.spend(lacked);
-                        }
-                        Err(search::Halt::Failed(error)) => return Err(error.to_string()),
-                        Err(_) => yield_now().await,
-                    }
-                }
-            }
             _ if !self.cluster.topology().pair().role.is_writable() => return Err(NOT_ACTIVE.to_owned()),
-            Task::Create(schema) => {
-                node.engine
-                    .definitions()
-                    .create(db, Arc::clone(schema))
-                    .map_err(|error| error.to_string())?;
-                indexes::creation(db, schema)
-            }
-            Task::Drop(schema) => indexes::removal(db, schema),
+            Task::Edit(edit) => indexes::propose(node, &self.cluster, db, edit).await?,
             Task::DropWithDocuments(schema) => {
-                self.gather(session, &request).await?;
-                indexes::removal(db, schema)
+                self.gather(session, Scope::Slots, &request).await?;
+                // Another client may have dropped it meanwhile.
+                let dropped = indexes::replace(node, &self.cluster, |all| _ = all.remove(db, schema.name()));
+                dropped.await.map_err(|error| error.to_string())?;
             }
-        };
-        indexes::commit(node, &self.cluster, vec![change]).await.map(|()| reply.ok())
+        }
+        reply.ok();
+        Ok(())
     }
 
     /// Sends the request to primaries that serve each slot once, and returns their shares. It may reach one twice.
-    async fn gather(self: &Rc<Self>, session: &Session, request: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    async fn gather(
+        self: &Rc<Self>,
+        session: &Session,
+        scope: Scope,
+        request: &[u8],
+    ) -> Result<Vec<Vec<u8>>, String> {
         let mut channels = Channels::new(Entry::new(Rc::clone(self), Arc::clone(&session.client)).await);
         channels.update(Profile { session: login(session), ..Profile::default() }, ReadRules::default(), &[]);
-        let mut exchange =
-            Exchange::new(FanOut::new(Scope::Slots, request, false, false), &channels.host, None);
+        let mut exchange = Exchange::new(FanOut::new(scope, request, false, false), &channels.host, None);
         loop {
             let stepped = poll_fn(|_| match exchange.step(&mut channels, Caller::PRESENT) {
                 Err(Halt::ForInput) => Poll::Pending,
@@ -137,6 +150,7 @@ impl Links {
         let share = |reply: &[u8]| match reply {
             [b'-', error @ ..] => Err(String::from_utf8_lossy(error.trim_ascii_end()).into_owned()),
             [b'$', ..] => Ok(string(reply).to_vec()),
+            [b'*', ..] => Ok(elements(reply).nth(1).map(string).unwrap_or_default().to_vec()),
             _ => Ok(Vec::new()),
         };
         replies.iter().map(|reply| share(&channels.kept[reply.clone()])).collect()

@@ -1,0 +1,163 @@
+//! Takes `FT.SEARCH` and `FT.AGGREGATE` through the rounds that their merge asks for. This node or the shards answer each round.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use nuthatch_cluster::topology::ClusterVersion;
+use nuthatch_engine::Conflict;
+use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_search::{Error, Halt, Hits, Index, Merge, Request, Round, Scan, Timer};
+
+use super::{Mode, check_slots, with_documents};
+use crate::admin::search;
+use crate::dispatch::batch::Batch;
+use crate::dispatch::command::Command;
+use crate::state::search::{Job, Query, Reach, Search, Stage, Wait};
+use crate::sys::allocator;
+use crate::sys::memory::BUDGET;
+
+pub(super) fn begin(batch: &Batch<'_>, index: Arc<Index>, request: Arc<Request>, reach: Reach) -> Job {
+    let has_old_shards =
+        batch.env.view.as_ref().is_some_and(|view| view.topology.version() < ClusterVersion::V7);
+    let merge = if reach == Reach::Share || (reach == Reach::Shards && has_old_shards) {
+        Merge::of_shards(Arc::clone(&request), Vec::new())
+    } else {
+        Merge::in_rounds(Arc::clone(&request))
+    };
+    Job::Query(Box::new(Query { index, request, reach, merge, stage: Stage::Asking }))
+}
+
+/// Goes on until the query is answered. If it yields, [`Search::wait`] says whether it waits for more than its next step.
+pub(super) fn step(
+    batch: &mut Batch<'_>,
+    search: &mut Search,
+    command: Command<'_>,
+    mode: Mode<'_>,
+    timer: Timer<'_>,
+    conflict: &mut Option<Conflict>,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Halt> {
+    if matches!(mode, Mode::InSteps) && !has_turn(batch, search) {
+        search.wait = Some(Wait::Turn);
+        return Err(Halt::Yield);
+    }
+    let Search { job: Job::Query(query), share, gate_changes, memory, wait, .. } = search else {
+        return Ok(());
+    };
+    let node = &*batch.env.thread.node;
+    let client = Arc::clone(&batch.session.client);
+    // What the merge holds during a scan.
+    let beside = Cell::new(0);
+    let lacked = Cell::new(None);
+    let reserve = |bytes| {
+        let poll = memory.poll_reserve(&client, Waker::noop(), beside.get() + bytes);
+        lacked.set(poll.is_pending().then_some(beside.get() + bytes));
+        poll == Poll::Ready(true)
+    };
+    let may_wait = matches!(mode, Mode::InSteps) && BUDGET.process_limit().is_some();
+    let timer = if may_wait { timer.reserving(&reserve) } else { timer };
+    let mut run = || loop {
+        query.stage = match &mut query.stage {
+            Stage::Asking if query.reach == Reach::Shards => {
+                *wait = Some(Wait::Shards);
+                return Err(Halt::Yield);
+            }
+            Stage::Asking => {
+                let (slots, round) = share.clone().unzip();
+                if slots.is_some() {
+                    *gate_changes = node.engine.gate_changes();
+                }
+                let round = round.unwrap_or_else(|| query.merge.round().clone());
+                Stage::Scanning(Box::new(Scan::of_round(
+                    Arc::clone(&query.index),
+                    Arc::clone(&query.request),
+                    round,
+                    slots,
+                )))
+            }
+            Stage::Scanning(scan) => {
+                beside.set(query.merge.bytes());
+                batch.debug_assert_admitted(command.spec);
+                let hits = step_scan(batch, scan, *gate_changes, mode, &timer, conflict)?;
+                if query.reach == Reach::Share {
+                    client.spend(usize::MAX);
+                    write_share(scan, hits, reply);
+                    return Ok(());
+                }
+                query.merge.receive(hits);
+                Stage::Merging
+            }
+            Stage::Merging => {
+                beside.set(0);
+                if let Some(answer) = query.merge.advance(&timer)? {
+                    client.spend(usize::MAX);
+                    return Ok(search::answer(node, batch.session, command.args.at(1), answer, reply)?);
+                }
+                Stage::Asking
+            }
+        };
+    };
+    let outcome = run();
+    if outcome.is_ok() {
+        if let Some(ticket) = &mut search.ticket {
+            ticket.is_answered = true;
+        }
+        return outcome;
+    }
+    let scanned = if let Stage::Scanning(scan) = &query.stage { scan.bytes() } else { 0 };
+    memory.hold(&client, query.merge.bytes() + scanned);
+    if let (Err(Halt::Failed(Error::NoMemory)), Some(bytes)) = (&outcome, lacked.get()) {
+        *wait = Some(Wait::Memory(bytes));
+        return Err(Halt::Yield);
+    }
+    outcome
+}
+
+fn has_turn(batch: &Batch<'_>, search: &mut Search) -> bool {
+    let Job::Query(query) = &search.job else { return true };
+    // Its scan has had its turn, and would be wasted.
+    if let Some((_, Round::Fetch(_) | Round::Use(_))) = search.share {
+        return true;
+    }
+    let thread = batch.env.thread;
+    let queue = if query.reach == Reach::Shards { &thread.forwarded_queries } else { &thread.scans };
+    let time_left = search.time_left();
+    let shape = || query.request.shape((batch.session.db, batch.session.user_name()));
+    search.ticket.get_or_insert_with(|| queue.enter(shape(), time_left)).step()
+}
+
+fn step_scan(
+    batch: &mut Batch<'_>,
+    scan: &mut Scan,
+    gate_changes: u64,
+    mode: Mode<'_>,
+    timer: &Timer<'_>,
+    conflict: &mut Option<Conflict>,
+) -> Result<Hits, Halt> {
+    let node = &*batch.env.thread.node;
+    let now = batch.env.now;
+    with_documents(batch, mode, conflict, |documents, cx| {
+        documents.open_since = scan.slots().map(|_| gate_changes);
+        let hits = scan.step(documents, timer)?;
+        if scan.slots().is_none() {
+            check_slots(node, gate_changes, now)?;
+        }
+        for key in scan.used(&hits) {
+            documents.note_use(cx, key);
+        }
+        Ok(hits)
+    })
+}
+
+fn write_share(scan: &Scan, hits: Hits, reply: &mut ReplyWriter<'_>) {
+    // The encoding is no data, and it replaces the hits before the reply copies it.
+    let _exempt = allocator::exempt_growth();
+    let encoded = hits.encode();
+    drop(hits);
+    if let Some(slots) = scan.slots() {
+        reply.array(2);
+        reply.bulk(slots.as_bytes());
+    }
+    reply.bulk(&encoded);
+}
