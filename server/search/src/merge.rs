@@ -179,6 +179,9 @@ impl Answer {
 
     /// Gives the returned rows their fields. Returns `false` if one of them may no longer belong in its place.
     fn fill(&mut self, selection: &Selection, fetched: &mut Hits) -> bool {
+        if let Self::Search(_, hits) = self {
+            hits.bytes += fetched.bytes;
+        }
         let mut fill = |(key, digest): (Vec<u8>, u64), row: &mut Record| {
             let full = fetched.best.remove(&(SortKey::Missing, key));
             let Some(full) = full.filter(|full| selection.digest(&full.values) == digest) else {

@@ -25,7 +25,7 @@ const FORMAT: u8 = 1;
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Round {
-    /// The only round before cluster version 7: ungrouped rows with their fields.
+    /// Ungrouped rows with their fields, and no further round. Clusters before version 7 have no other.
     Whole,
     /// The groups, or the best rows with only the values that select them.
     Rank,

@@ -114,6 +114,14 @@ pub(crate) fn first_round(request: &Request) -> Round {
     if returned > USED_MAX && returned > keep / 2 { Round::Load } else { Round::Rank }
 }
 
+impl Request {
+    /// Whether it returns all hits that it keeps, so that a shard can fetch their fields unasked.
+    #[doc(hidden)]
+    pub fn is_first_page(&self) -> bool {
+        matches!(&self.output, Output::Page(page) if page.offset == 0 && page.count >= self.keep)
+    }
+}
+
 impl Selection {
     pub(crate) fn new(request: Arc<Request>, round: Round, may_group: bool) -> Self {
         let (rule, keep) =

@@ -61,11 +61,16 @@ impl SortKey {
 
 impl Value {
     pub(crate) fn sort_key(&self, direction: Direction) -> SortKey {
+        self.clone().into_sort_key(direction)
+    }
+
+    #[inline]
+    pub(crate) fn into_sort_key(self, direction: Direction) -> SortKey {
         match (self, direction) {
             (Self::Null, _) => SortKey::Missing,
-            (Self::Number(number), _) => SortKey::of_number(*number, direction),
-            (Self::Text(text), Direction::Ascending) => SortKey::Ascending(text.clone()),
-            (Self::Text(text), Direction::Descending) => SortKey::Descending(Reverse(text.clone())),
+            (Self::Number(number), _) => SortKey::of_number(number, direction),
+            (Self::Text(text), Direction::Ascending) => SortKey::Ascending(text),
+            (Self::Text(text), Direction::Descending) => SortKey::Descending(Reverse(text)),
         }
     }
 

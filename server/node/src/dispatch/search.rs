@@ -220,7 +220,7 @@ fn begin(
         Task::Edit(_) | Task::DropWithDocuments(_) => return Err(Refusal::NotInTransaction.into()),
         Task::Info(_) | Task::Query(..) if may_forward && (node.is_sharded() || session.proxy.is_some()) => {
             let Task::Query(index, request) = task else { return Ok(Some(Job::Remote(task))) };
-            return Ok(Some(query::begin(batch, index, request, Reach::Shards)));
+            return Ok(Some(query::begin(batch, search, index, request, Reach::Shards)));
         }
         Task::Info(_) | Task::Query(..) if !is_share(batch, mode) && !has_all_slots(batch) => {
             return Err(Refusal::NeedsAllShards.into());
@@ -233,7 +233,7 @@ fn begin(
         }
         Task::Query(index, request) => {
             let reach = if is_share(batch, mode) { Reach::Share } else { Reach::Local };
-            return Ok(Some(query::begin(batch, index, request, reach)));
+            return Ok(Some(query::begin(batch, search, index, request, reach)));
         }
     }
     Ok(None)

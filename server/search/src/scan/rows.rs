@@ -1,6 +1,7 @@
 //! Matches a batch of rows under their part's lock, without reading any key.
 
 use std::cmp::Reverse;
+use std::hint::black_box;
 
 use roaring::RoaringBitmap;
 
@@ -9,7 +10,7 @@ use crate::document::Store;
 use crate::error::Result;
 use crate::hits::Hits;
 use crate::matcher::{Matcher, Subject, Truth};
-use crate::part::Column;
+use crate::part::{Column, TEXT_MAX};
 use crate::query::Node;
 use crate::quota::Quota;
 use crate::request::Source;
@@ -27,6 +28,9 @@ const BATCH_WORK: usize = if cfg!(test) { 1 << 9 } else { 1 << 16 };
 /// Each batch looks up the query's terms again. It does at least so many times that work, until its candidates take so many bytes.
 const WORK_PER_PREPARATION: usize = 4;
 const CANDIDATE_BYTES_MAX: usize = 2 << 20;
+
+/// The terms of so many rows are read together, so that their cache misses overlap.
+const READ_AHEAD: usize = 32;
 
 /// See [`Scan::tags`].
 pub(super) fn tags(selection: &Selection) -> Vec<Option<usize>> {
@@ -90,7 +94,8 @@ impl Scan {
                 }
             }
             let subject = Subject { row: number, distances: &distances };
-            let is_outdated = part.field_expiry.get(&number).is_some_and(|&expiry| expiry <= now);
+            let is_outdated = !part.field_expiry.is_empty()
+                && part.field_expiry.get(&number).is_some_and(|&expiry| expiry <= now);
             let truth = if is_outdated { Truth::Maybe } else { truth(matcher, subject) };
             let row = &part.rows[number as usize];
             let is_served =
@@ -122,7 +127,7 @@ impl Scan {
         let mut bytes = 0;
         let mut outcome = Ok(());
         let mut unvisited = u32::MAX;
-        for row in &*rows {
+        for row in ascending(rows) {
             if timer.spent() >= end || bytes > CANDIDATE_BYTES_MAX || !timer.spend(work) {
                 unvisited = row;
                 break;
@@ -156,6 +161,16 @@ impl Scan {
         pending.candidates = candidates.into();
         timer.check_spent().and(outcome)
     }
+}
+
+/// Most scans visit one range of rows, which is faster to count through.
+fn ascending(rows: &RoaringBitmap) -> impl Iterator<Item = u32> {
+    let mut range = rows.min().unwrap_or(0)..rows.max().map_or(0, |last| last + 1);
+    let mut sparse = (range.len() as u64 != rows.len()).then(|| rows.iter());
+    std::iter::from_fn(move || match &mut sparse {
+        Some(rows) => rows.next(),
+        None => range.next(),
+    })
 }
 
 /// A vector clause, and the distance beyond which no row can enter the result. Most rows then need no other check.
@@ -210,7 +225,7 @@ impl Ranker<'_, '_> {
                 }),
                 Source::Key | Source::Number(_) | Source::Text(_) | Source::Folded(_) | Source::Computed => {
                     if self.read(sort.column, subject.row, score) {
-                        self.values[sort.column].sort_key(sort.direction)
+                        std::mem::take(&mut self.values[sort.column]).into_sort_key(sort.direction)
                     } else {
                         SortKey::Unknown
                     }
@@ -224,7 +239,15 @@ impl Ranker<'_, '_> {
                 }
             }
         };
-        Ok(bound.filter(|bound| found.admits(selection.keep, bound, key)))
+        if bound.as_ref().is_some_and(|bound| found.admits(selection.keep, bound, key)) {
+            return Ok(bound);
+        }
+        if let (Rule::Column(sort), Some(SortKey::Ascending(text) | SortKey::Descending(Reverse(text)))) =
+            (selection.rule, bound)
+        {
+            self.values[sort.column] = Value::Text(text);
+        }
+        Ok(None)
     }
 
     /// Sets a column's value. Returns `false` if only the document has it.
@@ -243,10 +266,16 @@ impl Ranker<'_, '_> {
                 let first = self.matcher.numbers(field, row).first();
                 *value = first.map_or(Value::Null, |&bits| Value::Number(f64::from_bits(bits)));
             }
-            Source::Key if part.rows[row as usize].key.len() <= crate::part::TEXT_MAX => {
+            Source::Key if part.rows[row as usize].key.len() <= TEXT_MAX => {
                 *value = Value::Text(part.rows[row as usize].key.to_vec());
             }
             Source::Text(_) | Source::Folded(_) => {
+                if row.is_multiple_of(READ_AHEAD as u32) {
+                    let ahead = part.rows[row as usize..].iter().take(READ_AHEAD);
+                    black_box(
+                        ahead.filter_map(|row| row.sections().next()).map(|(field, _)| field).sum::<usize>(),
+                    );
+                }
                 if !self.tags[column].is_some_and(|field| part.read_tag(&request.schema, row, field, value)) {
                     return false;
                 }

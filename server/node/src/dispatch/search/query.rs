@@ -6,8 +6,9 @@ use std::task::{Poll, Waker};
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::Conflict;
+use nuthatch_proto::internal::SlotSet;
 use nuthatch_proto::resp::ReplyWriter;
-use nuthatch_search::{Error, Halt, Hits, Index, Merge, Request, Round, Scan, Timer};
+use nuthatch_search::{Answer, Error, Halt, Hits, Index, Merge, Request, Round, Scan, Timer};
 
 use super::{Mode, check_slots, with_documents};
 use crate::admin::search;
@@ -17,10 +18,22 @@ use crate::state::search::{Job, Query, Reach, Search, Stage, Wait};
 use crate::sys::allocator;
 use crate::sys::memory::BUDGET;
 
-pub(super) fn begin(batch: &Batch<'_>, index: Arc<Index>, request: Arc<Request>, reach: Reach) -> Job {
+pub(super) fn begin(
+    batch: &Batch<'_>,
+    search: &Search,
+    index: Arc<Index>,
+    request: Arc<Request>,
+    reach: Reach,
+) -> Job {
     let has_old_shards =
         batch.env.view.as_ref().is_some_and(|view| view.topology.version() < ClusterVersion::V7);
-    let merge = if reach == Reach::Share || (reach == Reach::Shards && has_old_shards) {
+    // The only shard takes a first page through its rounds by itself, which saves a round trip.
+    let has_one_round = match reach {
+        Reach::Local => false,
+        Reach::Shards => has_old_shards || (batch.env.thread.node.is_single() && request.is_first_page()),
+        Reach::Share => search.share.is_some() || !request.is_first_page(),
+    };
+    let merge = if has_one_round {
         Merge::of_shards(Arc::clone(&request), Vec::new())
     } else {
         Merge::in_rounds(Arc::clone(&request))
@@ -80,9 +93,9 @@ pub(super) fn step(
                 beside.set(query.merge.bytes());
                 batch.debug_assert_admitted(command.spec);
                 let hits = step_scan(batch, scan, *gate_changes, mode, &timer, conflict)?;
-                if query.reach == Reach::Share {
+                if *query.merge.round() == Round::Whole {
                     client.spend(usize::MAX);
-                    write_share(scan, hits, reply);
+                    write_share(scan.slots(), hits, reply);
                     return Ok(());
                 }
                 query.merge.receive(hits);
@@ -92,7 +105,13 @@ pub(super) fn step(
                 beside.set(0);
                 if let Some(answer) = query.merge.advance(&timer)? {
                     client.spend(usize::MAX);
-                    return Ok(search::answer(node, batch.session, command.args.at(1), answer, reply)?);
+                    match (answer, query.reach) {
+                        (Answer::Search(_, hits), Reach::Share) => write_share(None, hits, reply),
+                        (answer, _) => {
+                            search::answer(node, batch.session, command.args.at(1), answer, reply)?
+                        }
+                    }
+                    return Ok(());
                 }
                 Stage::Asking
             }
@@ -101,7 +120,7 @@ pub(super) fn step(
     let outcome = run();
     if outcome.is_ok() {
         if let Some(ticket) = &mut search.ticket {
-            ticket.is_answered = true;
+            ticket.answer_bytes = Some(memory.peak());
         }
         return outcome;
     }
@@ -150,12 +169,12 @@ fn step_scan(
     })
 }
 
-fn write_share(scan: &Scan, hits: Hits, reply: &mut ReplyWriter<'_>) {
+fn write_share(slots: Option<&SlotSet>, hits: Hits, reply: &mut ReplyWriter<'_>) {
     // The encoding is no data, and it replaces the hits before the reply copies it.
     let _exempt = allocator::exempt_growth();
     let encoded = hits.encode();
     drop(hits);
-    if let Some(slots) = scan.slots() {
+    if let Some(slots) = slots {
         reply.array(2);
         reply.bulk(slots.as_bytes());
     }

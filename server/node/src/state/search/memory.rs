@@ -14,6 +14,7 @@ pub(crate) struct ResultMemory {
     held: usize,
     /// What it may have, with its reply.
     reserved: Cell<usize>,
+    peak: Cell<usize>,
     /// Under `maxmemory`, a result evicts no keys.
     exempt: Exempt,
 }
@@ -30,7 +31,13 @@ impl ResultMemory {
         client.note_result(self.held);
         let is_granted = ready!(client.poll_reserve(waker, bytes.saturating_sub(self.held), 0));
         self.reserved.set(if is_granted { bytes } else { 0 });
+        self.peak.set(self.peak.get().max(bytes));
         Poll::Ready(is_granted)
+    }
+
+    /// Its largest reservation.
+    pub(crate) fn peak(&self) -> usize {
+        self.peak.get()
     }
 
     pub(crate) fn hold(&mut self, client: &Client, bytes: usize) {

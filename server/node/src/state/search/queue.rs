@@ -11,11 +11,13 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::Share;
 use nuthatch_search::Error;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::sys::clock;
+use crate::sys::memory::BUDGET;
 
 /// How many scans run at once. As many more may run if their shape is quick.
 const SCANS_MAX: usize = 4;
@@ -29,7 +31,7 @@ const IDLE: Duration = Duration::from_millis(100);
 
 /// How many queries of a shape are at the shards at most, and while their cost is unknown.
 const FORWARDED_MAX: u32 = 64;
-const FORWARDED_FIRST: u32 = 4;
+const FORWARDED_FIRST: u32 = 2;
 
 /// How many shapes' costs are remembered.
 const SHAPES_MAX: usize = 256;
@@ -54,7 +56,8 @@ pub(crate) struct Queue {
 pub(crate) struct Ticket {
     queue: Queue,
     place: Place,
-    pub(crate) is_answered: bool,
+    /// Once it is answered, the memory that it has reserved.
+    pub(crate) answer_bytes: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,8 +73,14 @@ struct State {
     running: Vec<Running>,
     /// By shape and number.
     waiting: BTreeMap<u64, BTreeMap<u64, Waiting>>,
-    /// The last times that each shape took.
-    costs: BTreeMap<u64, [Duration; 3]>,
+    costs: BTreeMap<u64, Costs>,
+}
+
+/// What the last queries of a shape took.
+#[derive(Default)]
+struct Costs {
+    times: [Duration; 3],
+    bytes: usize,
 }
 
 struct Waiting {
@@ -102,7 +111,7 @@ impl State {
 
     /// The median, so that one slow query changes nothing. Zero if it is unknown.
     fn cost(&self, shape: u64) -> Duration {
-        let mut costs = self.costs.get(&shape).copied().unwrap_or_default();
+        let mut costs = self.costs.get(&shape).map(|costs| costs.times).unwrap_or_default();
         costs.sort_unstable();
         costs[1]
     }
@@ -132,11 +141,14 @@ impl State {
         let (&newest, Waiting { timeout, .. }) = lane.last_key_value()?;
         let cost = self.cost(shape);
         let (same, age) = self.progress(shape, now);
+        let bytes = || same as usize * self.costs.get(&shape).map_or(0, |costs| costs.bytes);
         let may_start = match self.work {
             Work::Scan if !cost.is_zero() && cost < QUICK => self.active(now).count() < 2 * SCANS_MAX,
             Work::Scan => {
                 self.active(now).count() < SCANS_MAX && (same == 0 || (same == 1 && age > 4 * cost + OVERDUE))
             }
+            // Shares that this node cannot take yet would wait in the shards' memory.
+            Work::Forward if bytes() > BUDGET.share(Share::SmallRequests) => false,
             Work::Forward if cost.is_zero() => same < FORWARDED_FIRST,
             // The shards refuse nothing within a quarter of the timeout.
             Work::Forward => same < FORWARDED_MAX && cost * same <= *timeout / 8,
@@ -208,7 +220,7 @@ impl State {
         now + wait + cost > own.end
     }
 
-    fn leave(&mut self, place: Place, is_answered: bool, now: Duration) {
+    fn leave(&mut self, place: Place, answer_bytes: Option<usize>, now: Duration) {
         self.remove_waiting(place);
         let Some(index) = self.running.iter().position(|running| running.place == place) else { return };
         let Running { first_step, position, .. } = self.running.swap_remove(index);
@@ -216,12 +228,13 @@ impl State {
         // At the shards, it has waited for the earlier ones.
         let cost = if self.work == Work::Forward { took / position } else { took };
         // A query that has failed would have taken longer.
-        if first_step.is_some() && (is_answered || cost > self.cost(place.shape)) {
+        if first_step.is_some() && (answer_bytes.is_some() || cost > self.cost(place.shape)) {
             if self.costs.len() >= SHAPES_MAX && !self.costs.contains_key(&place.shape) {
                 self.costs.retain(|shape, _| self.waiting.contains_key(shape));
             }
             let costs = self.costs.entry(place.shape).or_default();
-            *costs = [costs[1], costs[2], cost];
+            costs.times = [costs.times[1], costs.times[2], cost];
+            costs.bytes = answer_bytes.unwrap_or(costs.bytes);
         }
         self.start_next(now);
     }
@@ -238,7 +251,7 @@ impl Queue {
 
     pub(crate) fn enter(&self, shape: u64, time_left: Duration) -> Ticket {
         let place = self.with(|state, now| state.enter(shape, time_left, now));
-        Ticket { queue: self.clone(), place, is_answered: false }
+        Ticket { queue: self.clone(), place, answer_bytes: None }
     }
 }
 
@@ -280,7 +293,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.queue.with(|state, now| state.leave(self.place, self.is_answered, now));
+        self.queue.with(|state, now| state.leave(self.place, self.answer_bytes, now));
     }
 }
 
@@ -323,7 +336,7 @@ mod tests {
                 } else {
                     return true;
                 }
-                state.leave(*place, done == work, ms(now + 1));
+                state.leave(*place, (done == work).then_some(0), ms(now + 1));
                 false
             });
         }
