@@ -18,6 +18,7 @@
 
 pub(crate) mod checkpoints;
 pub(crate) mod lane;
+mod open_chunk;
 pub(crate) mod retention;
 pub(super) mod ring;
 pub(crate) mod search;
@@ -166,7 +167,12 @@ impl EffectLog {
             }
         }
         match records.bytes() {
-            Some(bytes) if bytes.len() < LONG => ring.add(bytes),
+            Some(bytes) if bytes.len() < LONG => {
+                let end = ring.end + bytes.len() as u64;
+                Ring::add_and_unlock(ring, bytes, |ring| self.note(ring));
+                self.tell();
+                return end;
+            }
             Some(_) => {
                 let bytes = records.take_bytes();
                 let room = bytes.capacity();
@@ -332,7 +338,7 @@ impl EffectLog {
 
     /// The records from there on, as far as one chunk has them.
     pub(crate) fn read(&self, from: ReplicationOffset) -> Found {
-        self.ring.lock().read(from)
+        Ring::read_and_unlock(self.ring.lock(), from)
     }
 
     fn tell(&self) {

@@ -13,14 +13,19 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use nuthatch_proto::ids::ReplicationOffset;
+use parking_lot::MutexGuard;
 
 use super::Found;
+use super::open_chunk::OpenChunk;
 
 /// How many bytes a chunk has room for. What a replica is sent at a time is at most one, and each message costs.
 pub(crate) const CHUNK: usize = 256 * 1024;
 
 /// What takes more is long.
 pub(super) const LONG: usize = 4 * CHUNK;
+
+/// Fewer bytes are copied under the lock, because splitting the chunk touches about as many cache lines.
+const UNLOCKED_COPY_MIN: usize = 1024;
 
 /// The callers of [`Ring::release_before`] call it about ten times a second.
 const RELEASES_PER_FREE: u32 = 8;
@@ -48,7 +53,7 @@ impl Chunk {
 pub(crate) struct Ring {
     chunks: VecDeque<Chunk>,
     /// The newest records, up to the end.
-    newest: Vec<u8>,
+    newest: OpenChunk,
     /// The bytes of all.
     held: usize,
     /// The memory of the chunks.
@@ -58,7 +63,7 @@ pub(crate) struct Ring {
     pub(crate) capacity: usize,
     pub(crate) end: u64,
     /// The memory of a chunk that was pushed out, to be filled again.
-    spare: Vec<u8>,
+    spare: BytesMut,
     /// Where the newest records are copied for readers. Its memory is reused once they have dropped their copies.
     copies: BytesMut,
     copies_size: usize,
@@ -113,13 +118,43 @@ impl Ring {
 
     /// Puts records at the end, which stay together.
     pub(crate) fn add(&mut self, records: &[u8]) {
-        if self.newest.len() + records.len() > self.newest.capacity() {
-            self.seal();
-            self.newest.reserve_exact(records.len().max(CHUNK));
+        self.reserve(records.len());
+        self.newest.append(records);
+        self.advance(records.len());
+    }
+
+    /// Like [`Self::add`], but copies the records after it has called `publish` and unlocked the ring.
+    pub(super) fn add_and_unlock(
+        mut ring: MutexGuard<'_, Self>,
+        records: &[u8],
+        publish: impl FnOnce(&Self),
+    ) {
+        if records.len() < UNLOCKED_COPY_MIN {
+            ring.add(records);
+            return publish(&ring);
         }
-        self.newest.extend_from_slice(records);
-        self.held += records.len();
-        self.end += records.len() as u64;
+        ring.reserve(records.len());
+        let part = ring.newest.split(records.len());
+        let mut part = part.lock();
+        ring.advance(records.len());
+        publish(&ring);
+        drop(ring);
+        part.extend_from_slice(records);
+    }
+
+    /// Starts a new chunk unless `len` more bytes fit in the open one.
+    fn reserve(&mut self, len: usize) {
+        if self.newest.len() + len > self.newest.capacity() {
+            self.seal();
+            if self.newest.capacity() < len.max(CHUNK) {
+                *self.newest.join() = BytesMut::with_capacity(len.max(CHUNK));
+            }
+        }
+    }
+
+    fn advance(&mut self, len: usize) {
+        self.held += len;
+        self.end += len as u64;
         if self.held > self.capacity {
             self.trim();
         }
@@ -149,7 +184,7 @@ impl Ring {
         if self.spare.capacity() == 0 && self.oldest_ends_by(self.unneeded) {
             self.drop_oldest();
         }
-        let mut full = std::mem::replace(&mut self.newest, std::mem::take(&mut self.spare));
+        let mut full = std::mem::replace(self.newest.join(), std::mem::take(&mut self.spare));
         let (len, room) = (full.len(), full.capacity());
         // A page that was never touched would keep the memory around it from being a huge page (`sys/full_memory`).
         full.resize(full.capacity(), 0);
@@ -225,12 +260,12 @@ impl Ring {
     pub(super) fn cut(&mut self, end: u64) {
         while self.end > end {
             let start = self.end - self.newest.len() as u64;
-            self.newest.truncate(usize::try_from(end.saturating_sub(start)).unwrap_or(usize::MAX));
+            self.newest.join().truncate(usize::try_from(end.saturating_sub(start)).unwrap_or(usize::MAX));
             self.end = start + self.newest.len() as u64;
             if self.end > end {
                 let Some(chunk) = self.chunks.pop_back() else { break };
                 self.sealed -= chunk.room;
-                self.newest = chunk.bytes.into();
+                *self.newest.join() = chunk.bytes.into();
             }
         }
         self.end = end;
@@ -242,7 +277,7 @@ impl Ring {
     /// Begins anew at that offset.
     pub(crate) fn clear(&mut self, end: u64) {
         self.chunks.clear();
-        self.newest.clear();
+        self.newest.join().clear();
         self.unneeded = 0;
         (self.held, self.sealed, self.longest, self.end) = (0, 0, (0, 0), end);
     }
@@ -255,13 +290,10 @@ impl Ring {
         let newest = self.end - self.newest.len() as u64;
         if from.0 >= newest {
             let at = usize::try_from(from.0 - newest).unwrap_or(usize::MAX);
-            let Some(rest) = self.newest.get(at..) else { return Found::Gone };
-            if !self.copies.try_reclaim(rest.len()) {
-                self.copies_size = rest.len().max(CHUNK);
-                self.copies = BytesMut::with_capacity(self.copies_size);
-            }
-            self.copies.extend_from_slice(rest);
-            return Found::Records(self.copies.split().freeze());
+            let Some(len) = self.newest.len().checked_sub(at) else { return Found::Gone };
+            let mut copy = self.read_buffer(len);
+            copy.extend_from_slice(&self.newest.join()[at..]);
+            return Found::Records(copy.freeze());
         }
         let after = self.chunks.partition_point(|chunk| chunk.end() <= from.0);
         match self.chunks.get(after) {
@@ -272,11 +304,67 @@ impl Ring {
             Some(_) | None => Found::Gone,
         }
     }
+
+    /// Like [`Self::read`], but copies records of the open chunk after it has unlocked the ring.
+    pub(super) fn read_and_unlock(mut ring: MutexGuard<'_, Self>, from: ReplicationOffset) -> Found {
+        let len = usize::try_from(ring.end.saturating_sub(from.0)).unwrap_or(usize::MAX);
+        if len < UNLOCKED_COPY_MIN || len > ring.newest.len() {
+            return ring.read(from);
+        }
+        let mut copy = ring.read_buffer(len);
+        let at = ring.newest.join().len() - len;
+        let part = ring.newest.split(0);
+        let part = part.lock();
+        drop(ring);
+        copy.extend_from_slice(&part[at..]);
+        Found::Records(copy.freeze())
+    }
+
+    /// An empty buffer for a reader's copy of `len` bytes.
+    fn read_buffer(&mut self, len: usize) -> BytesMut {
+        if !self.copies.try_reclaim(len) {
+            self.copies_size = len.max(CHUNK);
+            self.copies = BytesMut::with_capacity(self.copies_size);
+        }
+        let rest = self.copies.split_off(len);
+        std::mem::replace(&mut self.copies, rest)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reader_sees_the_batches_of_concurrent_writers_whole_and_in_order() {
+        const WRITERS: u8 = 3;
+        const BATCHES: usize = 2000;
+        let batch = |writer: u8, number: usize| vec![writer; 1 + number * 769 % (4 * UNLOCKED_COPY_MIN)];
+        let ring = &parking_lot::Mutex::new(Ring { capacity: usize::MAX, ..Ring::default() });
+        std::thread::scope(|threads| {
+            for writer in 0..WRITERS {
+                threads.spawn(move || {
+                    for number in 0..BATCHES {
+                        let batch = batch(writer, number);
+                        Ring::add_and_unlock(ring.lock(), &batch, |_| {});
+                    }
+                });
+            }
+            let mut seen = [0; WRITERS as usize];
+            let mut offset = ReplicationOffset(0);
+            while seen.iter().any(|count| *count < BATCHES) {
+                let found = Ring::read_and_unlock(ring.lock(), offset);
+                assert_ne!(found, Found::Gone);
+                let Found::Records(mut records) = found else { continue };
+                offset.0 += records.len() as u64;
+                while let Some(&writer) = records.first() {
+                    let expected = batch(writer, seen[usize::from(writer)]);
+                    assert!(records.split_to(expected.len()) == expected, "before {offset}");
+                    seen[usize::from(writer)] += 1;
+                }
+            }
+        });
+    }
 
     #[test]
     fn released_chunks_are_reused_and_otherwise_freed() {
