@@ -71,6 +71,11 @@ impl Edit {
         })
     }
 
+    /// Creates an index that has no document to skip, without its `SKIPINITIALSCAN`.
+    pub fn create_empty(schema: &Schema) -> Result<Self> {
+        Ok(Self::Create(Schema::parse(schema.client_arguments().as_args())?.into()))
+    }
+
     pub fn drop_of(schema: &Schema) -> Self {
         Self::Drop { index: schema.name().to_vec() }
     }
@@ -108,11 +113,6 @@ impl Edit {
     /// Applies a client's edit. An error changes nothing.
     pub fn apply(&self, all: &mut Definitions, db: usize) -> Result<()> {
         match self {
-            Self::Create(schema)
-                if schema.skips_initial_scan() && all.resolve(db, schema.name()).is_none() =>
-            {
-                Err(Error::Unsupported("SKIPINITIALSCAN".to_owned()))
-            }
             Self::Create(schema) => all.create(db, Arc::clone(schema)),
             Self::Alter { index, fields } => {
                 let altered = all.get(db, index).ok_or(Error::UnknownIndex)?.with_fields(fields.as_args())?;

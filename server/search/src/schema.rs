@@ -163,8 +163,7 @@ impl Schema {
         decode(VERSION, &self.encoded).unwrap_or_default()
     }
 
-    /// Whether it has `SKIPINITIALSCAN`. Clients cannot give that option, because every node derives the index from all its
-    /// keys, but a stored definition or a primary's may have it.
+    /// Whether it has `SKIPINITIALSCAN`. Every node still derives the index from all its keys.
     #[doc(hidden)]
     pub fn skips_initial_scan(&self) -> bool {
         !self.skip_options.is_empty()

@@ -36,7 +36,7 @@ fn an_empty_text_needs_indexempty() {
         &[
             ("FT.CREATE i SCHEMA title TEXT body TEXT INDEXEMPTY", "OK"),
             ("HSET a title '' body ''", "2"),
-            ("FT.SEARCH i '@title:\"\"' DIALECT 2", "-ERR Use `INDEXEMPTY` in field creation"),
+            ("FT.SEARCH i '@title:\"\"' DIALECT 2", "[0]"),
             ("FT.SEARCH i '@title|body:\"\"' NOCONTENT DIALECT 2", "[1 a]"),
         ],
     );

@@ -58,6 +58,11 @@ fn parse_edit(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Res
     if let Edit::Create(schema) = &edit {
         check_paths(schema, schema.identifiers())?;
         let subjects = [None, Some(Arc::clone(schema))];
+        if schema.skips_initial_scan() {
+            // An application that creates its index at every start expects `Index already exists`.
+            edit.apply(&mut node.engine.definitions(), db)?;
+            return Ok((Task::CreateEmpty(Arc::clone(schema)), subjects));
+        }
         return Ok((Task::Edit(edit), subjects));
     }
     let mut all = node.engine.definitions();
@@ -132,7 +137,7 @@ pub(crate) fn forwarded_words<'a>(task: &'a Task, args: Args<'a>) -> Vec<&'a [u8
     match task {
         Task::Info(index) | Task::Query(index, _) => words[1] = index.schema().name(),
         Task::DropWithDocuments(schema) => words[1] = schema.name(),
-        Task::List | Task::Edit(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {}
+        Task::List | Task::Edit(_) | Task::CreateEmpty(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {}
     }
     words
 }
@@ -144,7 +149,7 @@ pub(crate) fn timeout(node: &Node, task: &Task) -> Duration {
         Task::Info(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {
             node.config.settings().service.search_timeout
         }
-        Task::List | Task::Edit(_) | Task::DropWithDocuments(_) => Duration::MAX,
+        Task::List | Task::Edit(_) | Task::CreateEmpty(_) | Task::DropWithDocuments(_) => Duration::MAX,
     }
 }
 

@@ -207,17 +207,22 @@ fn begin(
             }
             outcome?;
         }
-        Task::Edit(_) | Task::DropWithDocuments(_) if may_forward => {
+        Task::Edit(_) | Task::CreateEmpty(_) | Task::DropWithDocuments(_) if may_forward => {
             return Ok(Some(Job::Remote(task)));
         }
         Task::DropWithDocuments(schema) if is_share(batch, mode) || !node.in_cluster() => {
             return Ok(Some(Job::Sweep(Sweep::new(schema))));
         }
+        Task::CreateEmpty(schema) if is_share(batch, mode) || !node.in_cluster() => {
+            return Ok(Some(Job::CheckEmpty(Sweep::new(schema))));
+        }
         Task::Edit(edit) if !node.in_cluster() => {
             thread.tap.log_writes();
             indexes::apply(node, db, &edit, author).map(|()| reply.ok())?;
         }
-        Task::Edit(_) | Task::DropWithDocuments(_) => return Err(Refusal::NotInTransaction.into()),
+        Task::Edit(_) | Task::CreateEmpty(_) | Task::DropWithDocuments(_) => {
+            return Err(Refusal::NotInTransaction.into());
+        }
         Task::Info(_) | Task::Query(..) if may_forward && (node.is_sharded() || session.proxy.is_some()) => {
             let Task::Query(index, request) = task else { return Ok(Some(Job::Remote(task))) };
             return Ok(Some(query::begin(batch, search, index, request, Reach::Shards)));
@@ -296,6 +301,19 @@ fn step(
             } else {
                 summary.write(schema, reply);
             }
+            Ok(())
+        }
+        Job::CheckEmpty(sweep) => {
+            let refusal = || Error::Unsupported("SKIPINITIALSCAN with existing documents".to_owned());
+            while sweep.step(documents, |_| Err(refusal().into()))? {
+                timer.check()?;
+            }
+            check_slots(node, gate_changes, now)?;
+            if !is_share {
+                thread.tap.log_writes();
+                indexes::apply(node, db, &Edit::create_empty(sweep.schema())?, author)?;
+            }
+            reply.ok();
             Ok(())
         }
         Job::Sweep(sweep) => {

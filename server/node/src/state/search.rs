@@ -26,6 +26,8 @@ use crate::sys::memory::Exempt;
 pub(crate) enum Task {
     List,
     Edit(Edit),
+    /// `FT.CREATE SKIPINITIALSCAN`. An index covers all its keys, so the option holds only if there is no document to skip.
+    CreateEmpty(Arc<Schema>),
     /// `FT.DROPINDEX DD`.
     DropWithDocuments(Arc<Schema>),
     Info(Arc<Index>),
@@ -41,6 +43,8 @@ pub(crate) enum Job {
     Query(Box<Query>),
     Survey(Box<Survey>, Arc<Schema>),
     Sweep(Sweep),
+    /// Fails at the first document.
+    CheckEmpty(Sweep),
     /// It waits for other nodes.
     Remote(Task),
     /// A wait has ended with this error reply.
@@ -124,7 +128,7 @@ impl Search {
         match &self.job {
             Job::Query(query) => query.reach == Reach::Shards || self.share.is_some(),
             Job::Failed(_) => true,
-            Job::Start | Job::Survey(..) | Job::Sweep(_) | Job::Remote(_) => false,
+            Job::Start | Job::Survey(..) | Job::Sweep(_) | Job::CheckEmpty(_) | Job::Remote(_) => false,
         }
     }
 

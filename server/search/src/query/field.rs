@@ -79,19 +79,9 @@ impl Parser<'_> {
         fields.sort_unstable();
         fields.dedup();
         let outer = std::mem::replace(&mut self.scope, fields.into());
-        let first_leaf = self.leaves.len();
-        let node = self.operand()?;
+        let node = self.operand();
         self.scope = outer;
-        if self.leaves[first_leaf..].iter().any(|leaf| self.lacks_index_empty(leaf)) {
-            return invalid(EMPTY_NOT_INDEXED);
-        }
-        Ok(node)
-    }
-
-    /// Whether the leaf is `""`, and none of its fields indexes empty strings.
-    fn lacks_index_empty(&self, leaf: &Leaf) -> bool {
-        matches!(&leaf.patterns[..], [.., Pattern::Exact(word)] if word.is_empty())
-            && !leaf.fields.iter().any(|&field| self.has(field, Options::INDEXEMPTY))
+        node
     }
 
     /// What follows `ismissing(`.

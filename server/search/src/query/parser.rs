@@ -43,7 +43,7 @@ pub(super) struct Parser<'a> {
     pub(super) syntax: &'a Syntax<'a>,
     /// The text fields that words are looked for in.
     pub(super) scope: Arc<[usize]>,
-    pub(super) leaves: Vec<Leaf>,
+    leaves: Vec<Leaf>,
     pub(super) vectors: Vec<VectorClause>,
     depth: usize,
     operands: usize,
