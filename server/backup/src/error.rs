@@ -95,6 +95,8 @@ pub enum Error {
         "the keys for {node} need at least {needed} bytes, and its limit for data is {limit}: raise memory-limit or maxmemory, or add shards"
     )]
     TargetTooSmall { node: String, needed: u64, limit: u64 },
+    #[error("the alias {0} is the name of an index on the target: drop that index, or use --flush")]
+    AliasIsIndex(String),
 }
 
 impl Error {

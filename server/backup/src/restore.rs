@@ -18,7 +18,7 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use nuthatch_search::Definitions;
 use parking_lot::Mutex;
 
-use crate::error::Error;
+use crate::error::{Error, printable};
 use crate::options::Options;
 use crate::store::Location;
 use crate::{progress, workers};
@@ -71,6 +71,10 @@ impl fmt::Display for RestoreReport {
         }
         if !indexes.is_empty() {
             write!(f, "; search indexes: {}", indexes.iter().len())?;
+        }
+        for (_, schema) in indexes.iter().filter(|(_, schema)| schema.skips_initial_scan()) {
+            let name = printable(schema.name());
+            write!(f, "\nThe index {name} loses SKIPINITIALSCAN, so FT.DROPINDEX DD deletes all its keys")?;
         }
         for definition in foreign {
             write!(f, "\nThis search definition is not imported, so create it again: {definition}")?;
@@ -166,6 +170,9 @@ impl Restore {
             probe.send()
         })?;
         target.check_capacity(&Vec::from_iter(slot_bytes.into_iter().map(AtomicU64::into_inner)))?;
+        if !self.flush {
+            target.check_aliases(&indexes.lock())?;
+        }
         Ok(RestoreReport {
             keys: keys.into_inner(),
             expired: expired.into_inner(),

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::cluster::start;
 use super::{CREATE, ask, check, info};
 use crate::SERVER;
-use crate::subcommands::succeed;
+use crate::subcommands::{expect, succeed};
 
 const PATIENT: [&str; 2] = ["--search-timeout", "600000"];
 
@@ -87,7 +87,11 @@ fn stored_definitions_of_version_2_are_loaded() {
     server.restart();
     let client = &mut server.connect();
     check(client, &[FOUND, ("FT.DROPINDEX skipping DD", "-ERR DD on an index with SKIPINITIALSCAN")]);
-    succeed(&format!("restore {} {fixture} --flush", server.address()));
+    let restore = format!("restore {} {fixture}", server.address());
+    server.run_all(&["FLUSHALL", "FT.CREATE a SCHEMA x TAG"]);
+    expect(&restore, 1, "is the name of an index");
+    check(client, &[("DBSIZE", "0")]);
+    assert!(succeed(&format!("{restore} --flush")).contains("loses SKIPINITIALSCAN"));
     check(client, &[FOUND, ("FT._LIST", "[i skipping]")]);
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use nuthatch_client::{ErrorKind, Frame};
 use nuthatch_engine::RdbKey;
 use nuthatch_proto::slot::Slot;
+use nuthatch_search::Definitions;
 
 use super::target::Target;
 use crate::error::{Error, printable};
@@ -53,6 +54,17 @@ impl Target<'_> {
             Err(source) if is_reply(&source, &["ERR"]) => Err(Error::Key { key: printable(key.key), source }),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that no index of the target has the name of an alias. A target without search still gets the keys.
+    pub(super) fn check_aliases(&self, indexes: &Definitions) -> Result<(), Error> {
+        for (db, alias, _) in indexes.aliases() {
+            let Ok(names) = self.on_one_primary(db, &[b"FT._LIST"]) else { continue };
+            if names.as_elements().unwrap_or_default().iter().any(|name| name.as_bytes() == Some(alias)) {
+                return Err(Error::AliasIsIndex(printable(alias)));
+            }
+        }
+        Ok(())
     }
 
     /// For each slot, whether its owner has `value-compression`.

@@ -135,13 +135,15 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
+    pub(super) fn on_one_primary(&self, db: usize, command: &[&[u8]]) -> Result<Frame, Error> {
+        let client = self.client(db)?;
+        let primary = client.owner(Slot::of_key(b"")).unwrap_or_else(|| self.options.address.clone());
+        Ok(self.runtime.block_on(client.command_at(&primary, command))?)
+    }
+
     /// Creates search indexes and aliases in place of those of the same names.
     pub(super) fn restore_indexes(&self, indexes: &Definitions) -> Result<(), Error> {
-        let run = |db, command: &[&[u8]]| -> Result<Frame, Error> {
-            let client = self.client(db)?;
-            let primary = client.owner(Slot::of_key(b"")).unwrap_or_else(|| self.options.address.clone());
-            Ok(self.runtime.block_on(client.command_at(&primary, command))?)
-        };
+        let run = |db, command: &[&[u8]]| self.on_one_primary(db, command);
         for (db, schema) in indexes.iter() {
             // The name is usually free. If it stays taken, the creation fails. Dropping an alias would drop another index.
             let _ = run(db, &[b"FT.ALIASDEL", schema.name()]);
