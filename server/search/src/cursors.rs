@@ -43,7 +43,7 @@ impl Cursors {
         let bytes: usize = all.values().map(|(_, table)| table.bytes()).sum();
         if all.len() >= COUNT_MAX || bytes + table.bytes() > owner.bytes_max || all.contains_key(&owner.id) {
             return invalid(format!(
-                "A node keeps at most {COUNT_MAX} cursors, within search-max-result-size. Read or delete others first"
+                "A node keeps at most {COUNT_MAX} cursors, within search-max-result-size and a third of memory-limit. Read or delete others first"
             ));
         }
         reply.array(2);

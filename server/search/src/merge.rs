@@ -1,5 +1,6 @@
 //! Joins the hits of all shards, and writes the reply.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
@@ -9,11 +10,15 @@ use crate::error::{Error, Result};
 use crate::hits::{Decoder, Hits, Record};
 use crate::pipeline::{Run, Table};
 use crate::quota::Quota;
-use crate::request::{Output, Page, Request};
+use crate::request::{Output, Page, Request, Source};
 use crate::round::{Round, USED_MAX};
 use crate::selection::{Rule, Selection, first_round, group_rank};
 use crate::timer::{Halt, Timer};
 use crate::value::{SortKey, Value};
+
+/// A page is deep if it skips so many more rows than it returns. Loading them all could take most of the cache.
+const SKIPPED_MAX: usize = 32;
+const RETRIES_MAX: usize = 2;
 
 /// The last part of a request, on the node that the client asked.
 pub struct Merge {
@@ -25,6 +30,8 @@ pub struct Merge {
     run: Run,
     /// The result, while the shards are asked about its keys.
     draft: Option<Answer>,
+    /// How often a deep page was ranked again because a hit had changed.
+    retries: usize,
 }
 
 /// A complete result.
@@ -55,7 +62,14 @@ impl Merge {
     }
 
     fn of(selection: Selection) -> Self {
-        Self { selection, shards: Vec::new(), hits: Hits::default(), run: Run::default(), draft: None }
+        Self {
+            selection,
+            shards: Vec::new(),
+            hits: Hits::default(),
+            run: Run::default(),
+            draft: None,
+            retries: 0,
+        }
     }
 
     /// What it asks of the shards.
@@ -93,10 +107,17 @@ impl Merge {
         self.read_shares(timer)?;
         let request = Arc::clone(&self.selection.request);
         if let Some(mut answer) = self.draft.take() {
-            if matches!(self.round(), Round::Use(_)) || answer.fill(&self.selection, &mut self.hits) {
+            let Round::Fetch(keys) = self.round() else { return Ok(Some(answer)) };
+            let is_resorted = matches!(&request.output, Output::Page(page) if page.resort.is_some());
+            let shallow = 2 * keys.len() + SKIPPED_MAX;
+            if answer.fill(&self.selection, &mut self.hits) || self.retries == RETRIES_MAX {
                 return Ok(Some(answer));
             }
-            *self = Self::of(Selection::new(request, Round::Load, true));
+            let mut next = Selection::new(Arc::clone(&request), Round::Rank, true);
+            if is_resorted || next.keep <= shallow {
+                next = Selection::new(request, Round::Load, true);
+            }
+            *self = Self { retries: self.retries + 1, ..Self::of(next) };
             return Ok(None);
         }
         let mut answer = self.run_pipeline(timer)?;
@@ -106,7 +127,11 @@ impl Merge {
             return Ok(Some(answer));
         }
         let round = if needs_fetch { Round::Fetch(keys) } else { Round::Use(keys) };
-        *self = Self { draft: Some(answer), ..Self::of(Selection::new(request, round, false)) };
+        *self = Self {
+            draft: Some(answer),
+            retries: self.retries,
+            ..Self::of(Selection::new(request, round, false))
+        };
         Ok(None)
     }
 
@@ -177,18 +202,24 @@ impl Answer {
         }
     }
 
-    /// Gives the returned rows their fields. Returns `false` if one of them may no longer belong in its place.
+    /// Gives the returned rows their fields, and removes those that no longer match. Returns `false` if any has changed.
     fn fill(&mut self, selection: &Selection, fetched: &mut Hits) -> bool {
-        if let Self::Search(_, hits) = self {
-            hits.bytes += fetched.bytes;
-        }
+        let bytes = fetched.bytes;
+        // The steps of an aggregation have used its other columns, or overwritten them.
+        let is_search = matches!(self, Self::Search(..));
+        let is_fetched = |column: usize| {
+            selection.is_field(column)
+                || (is_search && selection.request.columns[column].source != Source::Score)
+        };
+        let mut is_current = true;
         let mut fill = |(key, digest): (Vec<u8>, u64), row: &mut Record| {
-            let full = fetched.best.remove(&(SortKey::Missing, key));
-            let Some(full) = full.filter(|full| selection.digest(&full.values) == digest) else {
+            let Some(full) = fetched.best.remove(&(SortKey::Missing, key)) else {
+                is_current = false;
                 return false;
             };
+            is_current &= selection.digest(&full.values) == digest;
             for (column, value) in
-                full.values.into_iter().enumerate().filter(|(column, _)| selection.is_field(*column))
+                full.values.into_iter().enumerate().filter(|(column, _)| is_fetched(*column))
             {
                 row.values[column] = value;
             }
@@ -196,18 +227,25 @@ impl Answer {
             true
         };
         match self {
-            Self::Search(request, hits) => shown(request, hits)
-                .into_iter()
-                .all(|(key, row)| fill((key.to_vec(), selection.digest(&row.values)), row)),
+            Self::Search(request, hits) => {
+                hits.bytes += bytes;
+                let mut gone = BTreeSet::new();
+                for (key, row) in shown(request, hits) {
+                    if !fill((key.to_vec(), selection.digest(&row.values)), row) {
+                        gone.insert(key.to_vec());
+                    }
+                }
+                if !gone.is_empty() {
+                    hits.best.retain(|(_, key), _| !gone.contains(key));
+                }
+            }
             Self::Aggregate(table) => {
-                let is_current = table
-                    .rows
-                    .iter_mut()
-                    .all(|row| row.origin.take().is_some_and(|origin| fill(*origin, row)));
+                table.rows.retain_mut(|row| row.origin.take().is_none_or(|origin| fill(*origin, row)));
+                table.total = table.rows.len();
                 table.bytes = table.rows.iter().map(Record::bytes).sum();
-                is_current
             }
         }
+        is_current
     }
 
     /// Writes the reply. The rest of an aggregation's rows become a cursor of `owner`.

@@ -65,7 +65,7 @@ pub(crate) struct CursorOptions {
 pub struct Table {
     names: Vec<Option<Vec<u8>>>,
     pub(crate) rows: VecDeque<Record>,
-    total: usize,
+    pub(crate) total: usize,
     pub(crate) bytes: usize,
     pub(crate) cursor: Option<CursorOptions>,
 }

@@ -7,7 +7,7 @@
 //!          Load ──> Use ──> the answer
 //! ```
 //!
-//! An export begins with `Load`. If there are no fields to fetch, `Use` follows `Rank`.
+//! An export begins with `Load`, and a deep page repeats `Rank` in its place. If there are no fields to fetch, `Use` follows `Rank`.
 
 use std::sync::Arc;
 

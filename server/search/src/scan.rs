@@ -153,6 +153,11 @@ impl Scan {
         &self.selection.request
     }
 
+    #[doc(hidden)]
+    pub fn is_building(&self) -> bool {
+        self.index.build().is_some()
+    }
+
     /// The slots that its result covers.
     #[doc(hidden)]
     pub fn slots(&self) -> Option<&SlotSet> {

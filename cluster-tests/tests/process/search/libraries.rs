@@ -19,6 +19,7 @@ fn single_quotes_enclose_a_phrase_only_in_dialect_2() {
         ("(@title:'green roses')", "1", "[0]"),
         ("(-@title:'north green')", "1", "[1 b]"),
         ("( (@title:'vitamin w') | (@title:'none') )", "1", "[1 b]"),
+        ("@title:''", "1", "[0]"),
         ("@title:w'gr??n'", "1", "[1 a]"),
         ("(@title:'north green')", "2", "[0]"),
         ("(@title:'green gardens')", "2", "[1 a]"),

@@ -75,6 +75,20 @@ fn exports_wait_for_their_turn_and_their_memory() {
 }
 
 #[test]
+fn a_query_after_an_added_field_keeps_a_full_cache() {
+    let server =
+        Server::standalone(SERVER, &["--search-timeout", "600000", "--maxmemory-policy", "allkeys-lru"]);
+    let client = &mut server.connect();
+    client.run(CREATE);
+    store(client, 20_000);
+    client.run(COUNT);
+    server.ok(&format!("CONFIG SET maxmemory {}", server.number("used_memory")));
+    client.run("FT.ALTER i SCHEMA ADD added TAG");
+    client.run(COUNT);
+    assert!(server.number("evicted_keys") < 600, "{}", server.number("evicted_keys"));
+}
+
+#[test]
 fn a_subscriber_of_the_proxy_port_gets_its_answer() {
     let nodes = start(Shape::Single(1), &["--search-timeout", "600000"]);
     let client = &mut nodes[0].connect_proxy();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -30,6 +30,8 @@ pub(super) struct Catalog {
     is_external: AtomicBool,
     /// Indexes whose memory is still to be freed.
     dropped: Mutex<Vec<Arc<Index>>>,
+    /// How many there are, with any that a thread is freeing. Each eviction reads it.
+    dropped_count: AtomicUsize,
     skipped: Mutex<SkippedIndexes>,
 }
 
@@ -111,6 +113,7 @@ impl Engine {
         for (db, index) in old.iter() {
             if definitions.get(*db, index.schema().name()) != Some(index.schema()) {
                 index.close();
+                self.catalog.dropped_count.fetch_add(1, Relaxed);
                 self.catalog.dropped.lock().push(Arc::clone(index));
             }
         }
@@ -180,8 +183,7 @@ impl Engine {
 
     /// Whether [`Self::refresh_indexes`] has work.
     pub fn has_index_work(&self) -> bool {
-        !self.catalog.dropped.lock().is_empty()
-            || self.hash.indexes.list().iter().any(|(_, index)| index.is_dirty())
+        self.has_dropped_index() || self.hash.indexes.list().iter().any(|(_, index)| index.is_dirty())
     }
 
     /// Whether an index has whole slots to read, and its database's indexes `may_grow`.
@@ -193,6 +195,25 @@ impl Engine {
             .any(|(db, index)| index.build().is_some_and(|growth| may_grow(*db, growth)))
     }
 
+    #[inline]
+    pub fn has_dropped_index(&self) -> bool {
+        self.catalog.dropped_count.load(Relaxed) > 0
+    }
+
+    /// Frees a little of a dropped index. Returns `false` if there is none.
+    pub fn free_dropped_index(&self) -> bool {
+        if !self.has_dropped_index() {
+            return false;
+        }
+        let Some(index) = self.catalog.dropped.lock().pop() else { return true };
+        if index.free_part() {
+            self.catalog.dropped.lock().push(index);
+        } else {
+            self.catalog.dropped_count.fetch_sub(1, Relaxed);
+        }
+        true
+    }
+
     /// Frees dropped indexes, and applies marks for as long as `proceed` allows. Returns whether it was stopped.
     /// `has_capacity` says whether a database's indexes may take more memory.
     pub fn refresh_indexes(
@@ -200,11 +221,7 @@ impl Engine {
         has_capacity: &dyn Fn(usize, Growth) -> bool,
         proceed: &mut dyn FnMut() -> bool,
     ) -> bool {
-        loop {
-            let Some(index) = self.catalog.dropped.lock().pop() else { break };
-            if index.free_part() {
-                self.catalog.dropped.lock().push(index);
-            }
+        while self.free_dropped_index() {
             if !proceed() {
                 return true;
             }

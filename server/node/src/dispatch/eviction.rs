@@ -329,6 +329,9 @@ impl EngineSide {
         chart: &mut Chart,
     ) -> Evicted {
         let Some((tap, in_use)) = self.charts.beside.clone() else {
+            if thread.node.engine.free_dropped_index() {
+                return Evicted::Later;
+            }
             return evict(&thread.node.engine, &mut self.context(thread, now), eviction, chart);
         };
         chart.spare(Some(in_use));

@@ -244,8 +244,7 @@ pub(super) fn evict_some(thread: &Thread) -> bool {
         }
         removed(side) > before
     });
-    BUDGET.set_nothing_to_evict(
-        is_over() && has_no_keys && removed == Some(false) && thread.node.engine.lazyfree().pending == 0,
-    );
+    let is_freeing = thread.node.engine.lazyfree().pending > 0 || thread.node.engine.has_dropped_index();
+    BUDGET.set_nothing_to_evict(is_over() && has_no_keys && removed == Some(false) && !is_freeing);
     is_due() && removed == Some(true)
 }

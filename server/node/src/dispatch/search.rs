@@ -132,6 +132,7 @@ fn advance(
             Halt::Yield if search.wait.is_some() => Deferral::Query,
             Halt::Yield => Deferral::Step,
             Halt::Reserved => conflict.map_or(Deferral::Step, Deferral::Conflict),
+            Halt::Full if node.engine.free_dropped_index() => Deferral::Step,
             Halt::Full => {
                 let db = batch.session.db;
                 if matches!(mode, Mode::AtOnce(..))

@@ -122,6 +122,7 @@ impl<'a> Parser<'a> {
             && !text::is_word(self.rest)
             && !OPERATORS.contains(byte)
             && !self.rest.starts_with(b"=>")
+            && !self.rest.starts_with(b"''")
             && !(*byte == b'\'' && self.syntax.dialect == Dialect::Two && rest.contains(byte))
         {
             self.rest = rest;

@@ -294,6 +294,24 @@ fn a_hit_that_changes_before_its_fetch_is_replaced() {
 }
 
 #[test]
+fn a_deep_page_whose_hits_keep_changing_loads_no_other_document() {
+    for line in ["S * SORTBY n LIMIT 100 3", "A * LOAD * SORTBY 1 @n LIMIT 100 3"] {
+        let mut world = World::new(0, 200);
+        let request = world.request(line);
+        let mut merge = Merge::in_rounds(Arc::clone(&request));
+        let answer = (0..6).find_map(|_| {
+            if let Round::Fetch(keys) = merge.round() {
+                world.write(keys[0].clone(), None);
+                world.write(keys[1].clone(), Some(99));
+            }
+            world.run_round(&request, &mut merge, |_| {})
+        });
+        assert_eq!(answer.unwrap().matches("body").count(), 2, "{line}");
+        assert!(world.documents.values().filter(|fields| fields.is_loaded.get()).count() <= 6);
+    }
+}
+
+#[test]
 fn a_numeric_lookup_visits_only_its_rows() {
     let mut world = World::new(0, 0);
     let part = Slot::of_key(&key(0)).index() / SLOTS_PER_PART;

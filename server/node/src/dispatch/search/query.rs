@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use nuthatch_budget::RESERVED_FROM;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::Conflict;
 use nuthatch_proto::internal::SlotSet;
@@ -14,6 +15,7 @@ use super::{Mode, check_slots, with_documents};
 use crate::admin::search;
 use crate::dispatch::batch::Batch;
 use crate::dispatch::command::Command;
+use crate::state::search::queue::Ticket;
 use crate::state::search::{Job, Query, Reach, Search, Stage, Wait};
 use crate::sys::allocator;
 use crate::sys::memory::BUDGET;
@@ -51,7 +53,8 @@ pub(super) fn step(
     conflict: &mut Option<Conflict>,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Halt> {
-    if matches!(mode, Mode::InSteps) && !has_turn(batch, search) {
+    let is_queued = matches!(mode, Mode::InSteps) && !has_turn(batch, search);
+    if is_queued && !search.ticket.as_ref().is_some_and(Ticket::trial_step) {
         search.wait = Some(Wait::Turn);
         return Err(Halt::Yield);
     }
@@ -63,12 +66,17 @@ pub(super) fn step(
     // What the merge holds during a scan.
     let beside = Cell::new(0);
     let lacked = Cell::new(None);
-    let reserve = |bytes| {
-        let poll = memory.poll_reserve(&client, Waker::noop(), beside.get() + bytes);
-        lacked.set(poll.is_pending().then_some(beside.get() + bytes));
+    let reserve = |bytes: usize| {
+        let bytes = beside.get() + bytes;
+        let poll = if is_queued && bytes > RESERVED_FROM {
+            Poll::Pending
+        } else {
+            memory.poll_reserve(&client, Waker::noop(), bytes)
+        };
+        lacked.set(poll.is_pending().then_some(bytes));
         poll == Poll::Ready(true)
     };
-    let may_wait = matches!(mode, Mode::InSteps) && BUDGET.process_limit().is_some();
+    let may_wait = is_queued || (matches!(mode, Mode::InSteps) && BUDGET.process_limit().is_some());
     let timer = if may_wait { timer.reserving(&reserve) } else { timer };
     let mut run = || loop {
         query.stage = match &mut query.stage {
@@ -127,7 +135,7 @@ pub(super) fn step(
     let scanned = if let Stage::Scanning(scan) = &query.stage { scan.bytes() } else { 0 };
     memory.hold(&client, query.merge.bytes() + scanned);
     if let (Err(Halt::Failed(Error::NoMemory)), Some(bytes)) = (&outcome, lacked.get()) {
-        *wait = Some(Wait::Memory(bytes));
+        *wait = Some(if is_queued { Wait::Turn } else { Wait::Memory(bytes) });
         return Err(Halt::Yield);
     }
     outcome
@@ -156,6 +164,11 @@ fn step_scan(
 ) -> Result<Hits, Halt> {
     let node = &*batch.env.thread.node;
     let now = batch.env.now;
+    // After `FT.ALTER`, the old index must go before this scan builds the new one.
+    while node.engine.has_dropped_index() && scan.is_building() {
+        node.engine.free_dropped_index();
+        timer.check()?;
+    }
     with_documents(batch, mode, conflict, |documents, cx| {
         documents.open_since = scan.slots().map(|_| gate_changes);
         let hits = scan.step(documents, timer)?;

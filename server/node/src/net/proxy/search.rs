@@ -15,13 +15,15 @@ use nuthatch_cluster::forwarding::entry::{
 use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::ClusterVersion;
+use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
 use nuthatch_search::{Edit, Error, Round, Summary};
 use tokio::time::timeout;
 
 use super::host::Entry;
 use super::{Channels, Links, query};
-use crate::admin::search::{cursor_holders, forwarded_words};
+use crate::admin::search::{cursor_holders, forwarded_words, prepare};
+use crate::clients::monitors::Sender;
 use crate::ops::indexes;
 use crate::state::search::{Job, Search, Stage, Task, Wait};
 use crate::state::session::Session;
@@ -38,11 +40,26 @@ impl Links {
         args: Args<'_>,
         replies: &mut Vec<u8>,
     ) {
-        let Some(search) = session.search.take() else { return };
+        let Some(mut search) = session.search.take() else { return };
         let reply = &mut ReplyWriter::new(replies, session.protocol());
-        let outcome = timeout(search.time_left(), self.run_task(&search, session, args, reply)).await;
-        if let Err(error) = outcome.unwrap_or_else(|_| Err(Error::Timeout.to_string())) {
-            reply.error(&error);
+        let node = &*self.thread.node;
+        loop {
+            let error = match timeout(search.time_left(), self.run_task(&search, session, args, reply)).await
+            {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error,
+                Err(_) => return reply.error(&Error::Timeout.to_string()),
+            };
+            // The alias's former index may have been dropped meanwhile.
+            if let Job::Remote(Task::Info(index)) = &search.job
+                && indexes::has_moved(node, session.db, args.at(1), index.schema())
+                && let Some(spec) = lookup(args.at(0))
+                && let Ok(task) = prepare(node, session, spec, args, Sender::Client)
+            {
+                search.job = Job::Remote(task);
+            } else {
+                return reply.error(&error);
+            }
         }
     }
 

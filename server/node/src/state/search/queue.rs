@@ -29,6 +29,12 @@ const OVERDUE: Duration = Duration::from_millis(20);
 /// A scan without a step for so long waits for memory, a script or its client, and does not count as running.
 const IDLE: Duration = Duration::from_millis(100);
 
+/// A waiting scan may take so many steps, in case its values make it cheaper than its shape. Such a trial step is allowed once per
+/// period, on average over the burst.
+const TRIAL_STEPS: u32 = 3;
+const TRIAL_PERIOD: Duration = Duration::from_millis(32);
+const TRIAL_BURST: Duration = Duration::from_secs(2);
+
 /// How many queries of a shape are at the shards at most, and while their cost is unknown.
 const FORWARDED_MAX: u32 = 64;
 const FORWARDED_FIRST: u32 = 2;
@@ -70,6 +76,8 @@ struct State {
     work: Work,
     last_number: u64,
     reviewed: Duration,
+    /// When the trial steps so far have had their periods.
+    trials_until: Duration,
     running: Vec<Running>,
     /// By shape and number.
     waiting: BTreeMap<u64, BTreeMap<u64, Waiting>>,
@@ -86,6 +94,7 @@ struct Costs {
 struct Waiting {
     timeout: Duration,
     end: Duration,
+    trial_steps: u32,
     waker: Option<Waker>,
 }
 
@@ -103,6 +112,7 @@ impl State {
             work,
             last_number: 0,
             reviewed: Duration::ZERO,
+            trials_until: Duration::ZERO,
             running: Vec::new(),
             waiting: BTreeMap::new(),
             costs: BTreeMap::new(),
@@ -120,6 +130,15 @@ impl State {
         self.running.iter().filter(move |running| running.counts_until > now)
     }
 
+    fn is_quick(&self, shape: u64) -> bool {
+        let cost = self.cost(shape);
+        !cost.is_zero() && cost < QUICK
+    }
+
+    fn slow_scans(&self, now: Duration) -> usize {
+        self.active(now).filter(|running| !self.is_quick(running.place.shape)).count()
+    }
+
     /// How many queries of the shape run, and for how long the oldest has.
     fn progress(&self, shape: u64, now: Duration) -> (u32, Duration) {
         let same = || self.active(now).filter(|running| running.place.shape == shape);
@@ -129,7 +148,7 @@ impl State {
 
     fn enter(&mut self, shape: u64, timeout: Duration, now: Duration) -> Place {
         self.last_number += 1;
-        let waiting = Waiting { timeout, end: now.saturating_add(timeout), waker: None };
+        let waiting = Waiting { timeout, end: now.saturating_add(timeout), trial_steps: 0, waker: None };
         self.waiting.entry(shape).or_default().insert(self.last_number, waiting);
         self.start_next(now);
         Place { shape, number: self.last_number }
@@ -143,9 +162,9 @@ impl State {
         let (same, age) = self.progress(shape, now);
         let bytes = || same as usize * self.costs.get(&shape).map_or(0, |costs| costs.bytes);
         let may_start = match self.work {
-            Work::Scan if !cost.is_zero() && cost < QUICK => self.active(now).count() < 2 * SCANS_MAX,
+            Work::Scan if self.is_quick(shape) => self.active(now).count() < 2 * SCANS_MAX,
             Work::Scan => {
-                self.active(now).count() < SCANS_MAX && (same == 0 || (same == 1 && age > 4 * cost + OVERDUE))
+                self.slow_scans(now) < SCANS_MAX && (same == 0 || (same == 1 && age > 4 * cost + OVERDUE))
             }
             // Shares that this node cannot take yet would wait in the shards' memory.
             Work::Forward if bytes() > BUDGET.share(Share::SmallRequests) => false,
@@ -198,6 +217,20 @@ impl State {
         self.running.iter().any(|running| running.place == place)
     }
 
+    fn trial_step(&mut self, place: Place, now: Duration) -> bool {
+        let Some(own) = self.waiting.get_mut(&place.shape).and_then(|lane| lane.get_mut(&place.number))
+        else {
+            return false;
+        };
+        if self.work != Work::Scan || own.trial_steps == TRIAL_STEPS || self.trials_until > now + TRIAL_BURST
+        {
+            return false;
+        }
+        own.trial_steps += 1;
+        self.trials_until = self.trials_until.max(now) + TRIAL_PERIOD;
+        true
+    }
+
     /// Whether the queries before a waiting one leave it too little time.
     fn is_hopeless(&self, place: Place, now: Duration) -> bool {
         let Some(own) = self.waiting.get(&place.shape).and_then(|lane| lane.get(&place.number)) else {
@@ -214,7 +247,7 @@ impl State {
         let cost = self.cost(place.shape);
         let (same, age) = self.progress(place.shape, now);
         let mut wait = backlog(&place.shape) + (cost * same).saturating_sub(age.min(cost));
-        if self.work == Work::Scan && self.active(now).count() >= SCANS_MAX {
+        if self.work == Work::Scan && self.slow_scans(now) >= SCANS_MAX {
             wait = wait.max(self.waiting.keys().map(backlog).sum::<Duration>() / SCANS_MAX as u32);
         }
         now + wait + cost > own.end
@@ -261,7 +294,12 @@ impl Ticket {
         self.queue.with(|state, now| state.step(self.place, now))
     }
 
-    /// Waits until it may. It is refused only after each quarter of its time: clients that retry at once would take the whole thread.
+    /// Whether the query may take a step although it waits. That step must reserve no memory.
+    pub(crate) fn trial_step(&self) -> bool {
+        self.queue.with(|state, now| state.trial_step(self.place, now))
+    }
+
+    /// Waits until the query may run. It is refused only after each quarter of its time: clients that retry at once would take the whole thread.
     pub(crate) async fn wait(&self, time_left: Duration) -> Result<(), Error> {
         let poll = |waker: &Waker| {
             self.queue.with(|state, now| {
@@ -349,6 +387,30 @@ mod tests {
             let counts @ [useful, refused, late] = simulate(cost, shapes, 500);
             assert!(useful > END * 9 / 10 && refused > late, "{cost} ms, {shapes} shapes: {counts:?}");
         }
+    }
+
+    #[test]
+    fn quick_queries_do_not_starve_others() {
+        let mut state = State::new(Work::Scan);
+        state.costs.insert(1, Costs { times: [QUICK / 2; 3], bytes: 0 });
+        for _ in 0..100 {
+            state.enter(1, ms(TIMEOUT), ms(0));
+        }
+        let slow = state.enter(2, ms(TIMEOUT), ms(0));
+        assert!(state.step(slow, ms(0)));
+    }
+
+    #[test]
+    fn trial_steps_are_few_for_one_query_and_for_all() {
+        let mut state = State::new(Work::Scan);
+        let [_, waiting] = [(); 2].map(|()| state.enter(1, ms(END), ms(0)));
+        assert_eq!([(); 4].map(|()| state.trial_step(waiting, ms(0))), [true, true, true, false]);
+        let mut steps = 0;
+        for now in 0..END {
+            let place = state.enter(1, ms(END), ms(now));
+            steps += usize::from(state.trial_step(place, ms(now)));
+        }
+        assert!((END / 40..END / 25).contains(&steps), "{steps}");
     }
 
     #[test]
