@@ -150,7 +150,7 @@ impl<P: Process> Budget<P> {
         let marks = limits.marks(0);
         self.plan.ceiling.set(marks.ceiling);
         self.plan.gate.set(marks.gate);
-        self.plan.target.set(marks.target);
+        self.plan.target.set(marks.target + controller.new_code);
         self.plan.allowance.set(marks.planned.saturating_sub(controller.overhead + limits.allowed_holes()));
         // A node that does not evict would only refuse writes for a demand.
         self.plan.slack.set(if limits.evicts { marks.ceiling - marks.target } else { UNLIMITED });
@@ -386,7 +386,8 @@ impl<P: Process> Budget<P> {
 
     /// How far the process would be above its target with so many bytes more.
     pub fn above_target(&self, more: u64) -> u64 {
-        (self.footprint() + more).saturating_sub(self.limits().marks(self.demand()).target)
+        let target = self.plan.target.get().min(self.plan.ceiling.get().saturating_sub(self.demand()));
+        (self.footprint() + more).saturating_sub(target)
     }
 
     /// How much more a request that is already running may allocate.

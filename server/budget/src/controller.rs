@@ -11,6 +11,9 @@ use crate::limits::{Limits, MIB, REFUSAL_TIMEOUT, Share};
 /// Eviction holds the data this close to its limit.
 const EVICTION_SLACK: u64 = MIB / 4;
 
+/// By how much new pages of code may take a cache above its target. Otherwise the first use of a command could evict a whole step.
+const NEW_CODE_MAX: u64 = MIB;
+
 /// What the thread that does the work has found.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Report {
@@ -174,6 +177,9 @@ pub(crate) struct Controller {
     /// The resident memory that is neither allocated nor reclaimable: code, stacks, rounding, and holes that stay.
     pub(crate) overhead: u64,
     last_measured: u64,
+    /// The code when the process was last within its target, and how much of the growth since is allowed on top of that target.
+    known_code: u64,
+    pub(crate) new_code: u64,
     /// The sparse slabs that the last compaction could not empty.
     stuck: u64,
     /// The resident memory when keys were last evicted for overhead. That is repeated only once this has changed.
@@ -196,6 +202,8 @@ impl Controller {
         process: ProcessState::Steady,
         overhead: 0,
         last_measured: 0,
+        known_code: 0,
+        new_code: 0,
         stuck: 0,
         evicted_at: None,
         stall: Stall { resident: 0, allocated: 0, demand: 0 },
@@ -232,7 +240,11 @@ impl Controller {
         let overhead =
             usage.resident.saturating_sub(usage.allocated + report.idle + movable).max(report.code);
         let footprint = usage.resident.max(self.expected(limits, usage, report));
-        let is_above_target = footprint > marks.target;
+        if footprint <= marks.target || usage.demand > 0 || !usage.can_evict {
+            self.known_code = report.code;
+        }
+        self.new_code = report.code.saturating_sub(self.known_code).min(NEW_CODE_MAX);
+        let is_above_target = footprint > marks.target + self.new_code;
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();
         let error = noise + usage.reserved;

@@ -28,6 +28,7 @@ struct Heap {
     idle: Cell<u64>,
     sparse: Cell<u64>,
     fixed: Cell<u64>,
+    code: Cell<u64>,
     workload: Cell<Workload>,
     /// How many steps the running walk has left.
     walk: Cell<u64>,
@@ -53,7 +54,7 @@ impl Process for Heap {
     }
 
     fn resident(&self) -> u64 {
-        self.committed() + self.fixed.get()
+        self.committed() + self.fixed.get() + self.code.get()
     }
 
     fn take_turnover(&self, _bytes: u64) -> bool {
@@ -139,8 +140,13 @@ impl Model {
         } else {
             Event::Progress
         };
-        let report =
-            Report { now: self.now(), idle: heap.idle.get(), sparse: heap.sparse.get(), ..Report::default() };
+        let report = Report {
+            now: self.now(),
+            idle: heap.idle.get(),
+            sparse: heap.sparse.get(),
+            code: heap.code.get(),
+            ..Report::default()
+        };
         if self.step(&report, event) != before {
             heap.walk.set(20);
         }
@@ -298,6 +304,23 @@ fn a_primary_evicts_for_the_clients_of_its_replica() {
     assert_eq!((full - primary.data_limit(0)) / MIB, 19);
     primary.settle();
     assert_eq!(primary.data_limit(0), full);
+}
+
+#[test]
+fn a_little_new_code_evicts_nothing_from_a_cache_at_its_target() {
+    let model = Model::full(64 * MIB, true);
+    let heap = &model.process;
+    let target = model.limits().marks(0).target;
+    model.settle();
+    heap.fixed.update(|fixed| fixed + target - heap.resident());
+    model.settle();
+    let full = model.data();
+    heap.code.set(MIB / 2);
+    model.settle();
+    assert_eq!((model.data(), model.above_target(0)), (full, 0));
+    heap.code.set(2 * MIB);
+    model.settle();
+    assert!(heap.resident() <= target, "{model:?}");
 }
 
 #[test]
