@@ -3,6 +3,7 @@
 //! The lock order is a part's rows, then a slot, then a part's marks. So a writer only marks its key, and refreshes after it has
 //! unlocked the slot.
 
+use std::panic::UnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -43,6 +44,9 @@ pub struct Index {
     /// The memory of all indexes of the database.
     account: Arc<AtomicUsize>,
 }
+
+// Release 0.1.4 has this trait, which the locks that parts share with their scans would remove.
+impl UnwindSafe for Index {}
 
 struct Shared {
     marks: Mutex<Marks>,
