@@ -82,10 +82,15 @@ fn a_query_after_an_added_field_keeps_a_full_cache() {
     client.run(CREATE);
     store(client, 20_000);
     client.run(COUNT);
-    server.ok(&format!("CONFIG SET maxmemory {}", server.number("used_memory")));
+    // The first eviction allocates a table, which takes the place of many keys.
+    let limit = server.number("used_memory") - 100_000;
+    server.ok(&format!("CONFIG SET maxmemory {limit}"));
+    eventually("the cache is at its limit", || server.number("mem_data") <= limit);
+    let before = server.number("evicted_keys");
     client.run("FT.ALTER i SCHEMA ADD added TAG");
     client.run(COUNT);
-    assert!(server.number("evicted_keys") < 600, "{}", server.number("evicted_keys"));
+    let evicted = server.number("evicted_keys") - before;
+    assert!(evicted < 600, "{evicted}");
 }
 
 #[test]
