@@ -86,10 +86,11 @@ fn rewritten(text: &str, values: &Values, external: &[OptionId]) -> String {
         }
     }
     // An empty `save` turns off the save points that loading a snapshot would turn on.
-    // The others follow a memory limit or the cluster unless they are set.
+    // The others follow a memory limit, the cluster or the subcommand unless they are set.
     let matters = |id: OptionId| {
         values.get(id) != values.default_value(id)
-            || (["save", "activedefrag", "repl-backlog-size", "memcached-user"].contains(&id.spec().name)
+            || (["save", "activedefrag", "repl-backlog-size", "memcached-user", "protected-mode"]
+                .contains(&id.spec().name)
                 && values.is_given(id))
     };
     let added: Vec<_> = options::all()

@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use nuthatch_proto::REDIS_VERSION;
 
+use self::serve::Mode;
 use crate::sys::{BUILD, clock, mutation, panics};
 use crate::telemetry::escape::Escaped;
 
@@ -35,6 +36,9 @@ struct Cli {
 enum Command {
     /// Run one node; `nuthatch server --help` lists the options
     Server(RawArguments),
+    /// Run one node as Redis's image does: with save points, and without protected mode
+    #[command(alias = "valkey-server")]
+    RedisServer(RawArguments),
     /// Run a local cluster until Ctrl-C
     Dev(dev::Arguments),
     #[command(flatten)]
@@ -79,7 +83,8 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Err(help) => return say(&help.to_string()),
     };
     match command {
-        Command::Server(raw) => serve::run(&raw.arguments, true),
+        Command::Server(raw) => serve::run(&raw.arguments, Mode::Server),
+        Command::RedisServer(raw) => serve::run(&raw.arguments, Mode::RedisImage),
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
         Command::Control(command) => control(command.name(), command.run()),
         Command::Standby(standby) => control("standby", standby.run()),
@@ -87,9 +92,8 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Command::Completions { shell } => say(&completions(shell)),
         Command::Backup(backup) => report("backup", backup.run()),
         Command::Restore(restore) => report("restore", restore.run()),
-        Command::DevNode(raw) => {
-            dev::run_as_child(&raw.arguments).map_or(ExitCode::FAILURE, |rest| serve::run(rest, false))
-        }
+        Command::DevNode(raw) => dev::run_as_child(&raw.arguments)
+            .map_or(ExitCode::FAILURE, |rest| serve::run(rest, Mode::DevNode)),
     }
 }
 

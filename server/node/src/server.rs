@@ -26,6 +26,7 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{AbortHandle, JoinSet};
 
+pub(crate) use self::data::DEFAULT_SAVE_POINTS;
 use self::data::Loading;
 use self::service::Service;
 use crate::admin::shared;
@@ -128,6 +129,7 @@ impl Prepared {
         } else {
             log::start(settings.loglevel, None)?;
         }
+        data::warn_if_unwritable(&settings);
         huge_pages::set(settings.disable_thp);
         let tls = Arc::new(Tls::default());
         tls.install(tls::Context::load(&settings.tls).map_err(StartError::Tls)?);

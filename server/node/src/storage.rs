@@ -3,6 +3,7 @@
 //! When to save is decided further up, in `ops`.
 
 pub(crate) mod load;
+pub(crate) mod permissions;
 pub(crate) mod persistence;
 pub(crate) mod pipe;
 pub(crate) mod rewrites;

@@ -5,21 +5,41 @@ use std::process::ExitCode;
 use nuthatch_config::{Config, Request, reference};
 
 use super::{fail, say, version};
-use crate::server::Prepared;
+use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
+use crate::storage::permissions;
 use crate::sys::daemon::{self, Daemon, Forked};
 use crate::sys::supervisor::Supervisor;
 
 const USAGE: &str = "Usage: nuthatch server [file] [-] [--option value ...]\n\nOptions can also be given as `option value` \
                      lines in the file, or on standard input (-):\n";
 
-/// `may_daemonize` is false for a process that its parent watches.
-pub(super) fn run(arguments: &[String], may_daemonize: bool) -> ExitCode {
+/// The subcommand that starts the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Server,
+    /// Has the defaults that Compose files expect of Redis's and Valkey's images.
+    RedisImage,
+    /// Never daemonizes, because its parent watches it.
+    DevNode,
+}
+
+pub(super) fn run(arguments: &[String], mode: Mode) -> ExitCode {
     let config = match Config::from_arguments(arguments) {
         Ok(Request::Run(config)) => *config,
         Ok(Request::Version) => return say(&version()),
         Ok(Request::Help) => return say(&format!("{USAGE}{}", reference::help())),
         Err(error) => return fail(&format!("nuthatch: {error}\n")),
     };
+    if mode == Mode::RedisImage {
+        apply_image_defaults(&config);
+        // The node would accept writes until its first save point and then lose them, and few read a container's log.
+        if config.settings().persistence.stop_writes_on_save_error
+            && let Err(problem) = permissions::check_directories(&config.settings())
+        {
+            return fail(&format!("nuthatch: {problem}. To run without snapshots, set `save \"\"`.\n"));
+        }
+    }
+    let may_daemonize = mode != Mode::DevNode;
     let service = config.settings().service;
     if !(may_daemonize && service.daemonize && Supervisor::detect(service.supervised) == Supervisor::None) {
         return serve(config, None);
@@ -29,6 +49,15 @@ pub(super) fn run(arguments: &[String], may_daemonize: bool) -> ExitCode {
         Ok(Forked::Parent { is_ready: true }) => ExitCode::SUCCESS,
         Ok(Forked::Parent { is_ready: false }) => fail("nuthatch: the daemon exited before it was ready\n"),
         Err(error) => fail(&format!("nuthatch: cannot run in the background: {error}\n")),
+    }
+}
+
+fn apply_image_defaults(config: &Config) {
+    if config.configured_value("protected-mode").is_none() {
+        config.note("protected-mode", "no");
+    }
+    if config.configured_value("save").is_none() && !config.settings().service.proxy.only {
+        config.note("save", DEFAULT_SAVE_POINTS);
     }
 }
 

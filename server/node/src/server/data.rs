@@ -21,7 +21,7 @@ use crate::ops::save::{self, Purpose};
 use crate::ops::{self, append_log, libraries};
 use crate::state::Node;
 use crate::storage::load::{self, Source};
-use crate::storage::stream_position;
+use crate::storage::{permissions, stream_position};
 use crate::sys::clock;
 
 /// From this many bytes on, clients are accepted while the files load.
@@ -30,7 +30,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(1);
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
 /// The default of `save` in Redis.
-const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
+pub(crate) const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 
 /// The load at startup; `None` if it has finished.
 pub(super) struct Loading(Option<oneshot::Receiver<Result<(), StartError>>>);
@@ -70,6 +70,13 @@ impl Loading {
         progress.cancelled.store(true, Ordering::Relaxed);
         let _ = outcome.await;
         Ok(false)
+    }
+}
+
+/// Not an error, because a node may serve a snapshot from a read-only volume, or get another `dir` later.
+pub(super) fn warn_if_unwritable(settings: &Settings) {
+    if let Err(problem) = permissions::check_directories(settings) {
+        tracing::warn!(%problem, "This node cannot store its data, and will lose all writes when it stops");
     }
 }
 

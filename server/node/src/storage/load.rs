@@ -19,9 +19,10 @@ use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{
     ClockReading, Directory, LoadProgress, Loader, Origin, Owner, Position, Problem, follow_links,
 };
+use rustix::fs::Access;
 
 use self::redis_aof::RedisAof;
-use super::stream_position;
+use super::{permissions, stream_position};
 use crate::effects::Effects;
 use crate::effects::disk::ownership::{loads_log, owner};
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
@@ -46,18 +47,27 @@ pub struct CannotLoad {
 }
 
 impl CannotLoad {
+    /// A file that the node may not read is probably intact, so that remedy replaces `advice`.
+    fn new(path: &Path, error: impl std::fmt::Display, advice: Option<&str>) -> Self {
+        let reason = match permissions::remedy(path, Access::READ_OK).as_deref().or(advice) {
+            Some(advice) => format!("{error}; {advice}"),
+            None => error.to_string(),
+        };
+        Self { path: path.to_owned(), reason }
+    }
+
     fn dump(path: &Path, error: impl std::fmt::Display) -> Self {
-        Self { path: path.to_owned(), reason: format!("{error}; {REPLACE_FILE}") }
+        Self::new(path, error, Some(REPLACE_FILE))
     }
 
     fn log(nuthatch_storage::Error { path, problem }: nuthatch_storage::Error) -> Self {
         let advice = match problem {
-            Problem::Damaged { .. } => {
-                "; restore its directory from a copy, or move the directory away to start without its data"
-            }
-            Problem::Io(_) | Problem::Version(_) | Problem::Database(_) | Problem::Torn(_) => "",
+            Problem::Damaged { .. } => Some(
+                "restore its directory from a copy, or move the directory away to start without its data",
+            ),
+            Problem::Io(_) | Problem::Version(_) | Problem::Database(_) | Problem::Torn(_) => None,
         };
-        Self { path, reason: format!("{problem}{advice}") }
+        Self::new(&path, problem, advice)
     }
 }
 

@@ -98,7 +98,7 @@ impl RedisAof {
 }
 
 fn failure(path: &Path, reason: impl ToString) -> CannotLoad {
-    CannotLoad { path: path.to_owned(), reason: reason.to_string() }
+    CannotLoad::new(path, reason.to_string(), None)
 }
 
 /// Whether the directory has base or incremental files of that log.
