@@ -68,6 +68,9 @@ pub(super) struct Arguments {
     /// Use only mutual TLS, with certificates that are generated at each start.
     #[arg(long)]
     tls: bool,
+    /// Accept clients on all IPv4 addresses, even without a password. A container's published ports need this.
+    #[arg(long)]
+    expose: bool,
     /// Further options for every node, as for `nuthatch server`.
     #[arg(last = true)]
     options: Vec<String>,
@@ -210,7 +213,18 @@ fn options(arguments: &Arguments) -> Vec<String> {
         .map(str::to_owned)
         .into_iter()
         .filter(|_| arguments.layout == "single");
-    beforehand.chain(persistence).chain(layout).chain(arguments.options.iter().cloned()).collect()
+    beforehand
+        .chain(persistence)
+        .chain(layout)
+        .chain(with_binding(arguments.expose, &arguments.options))
+        .collect()
+}
+
+/// Puts the addresses to listen on before the user's options, which may override them.
+fn with_binding(expose: bool, options: &[String]) -> Vec<String> {
+    // A client of a published port comes from the container's gateway, which protected mode would refuse.
+    let binding = if expose { "--bind 0.0.0.0 --protected-mode no" } else { "--bind 127.0.0.1" };
+    binding.split(' ').map(str::to_owned).chain(options.iter().cloned()).collect()
 }
 
 /// The ports for clients; an error if they or those for nodes are in use.

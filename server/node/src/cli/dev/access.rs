@@ -39,6 +39,8 @@ pub(super) struct Access {
     pub(super) container: Option<Container>,
     /// The ports of [`PORT_OFFSETS`] by client port. A restarted node keeps them.
     ports: Arc<Mutex<HashMap<u16, [u16; 4]>>>,
+    /// The nodes' `bind`, which their consoles follow.
+    bind: Option<String>,
     certificates: Option<PathBuf>,
     connector: Option<Connector>,
 }
@@ -58,6 +60,7 @@ impl Access {
         if let Request::Run(config) = Config::from_arguments(&words)? {
             let settings = config.settings();
             access.password.clone_from(&settings.requirepass);
+            access.bind = config.configured_value("bind");
             access.replicas = settings.cluster.replicas;
             access.rebalances = settings.cluster.auto_rebalance != Some(false);
             access.is_single = !config.is_sharded();
@@ -96,9 +99,10 @@ impl Access {
         let [http, proxy, sentinel, memcached] = self.ports(port);
         let (tls, only_tls) =
             if self.certificates.is_some() { ("tls-", "--port 0 --tls-cluster yes") } else { ("", "") };
+        let bind = self.bind.as_deref().unwrap_or("127.0.0.1");
         let options = format!(
             "{only_tls} --{tls}port {port} --{tls}proxy-port {proxy} --{tls}sentinel-port {sentinel} \
-             --{tls}memcached-port {memcached} --http-port {http} --http-bind 127.0.0.1"
+             --{tls}memcached-port {memcached} --http-port {http} --http-bind {bind}"
         );
         let files = self.certificates.iter().flat_map(|dir| authority::server_options(dir));
         options.split_whitespace().map(str::to_owned).chain(files).collect()

@@ -87,7 +87,7 @@ impl Child {
         let output = File::options().create(true).append(true).open(&log).map_err(failed)?;
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.args(["dev-node", &std::process::id().to_string()]).args(access.listen_options(port));
-        command.args(["--bind", "127.0.0.1", "--cluster-enabled", "yes", "--dir"]).arg(&dir);
+        command.args(["--cluster-enabled", "yes", "--dir"]).arg(&dir);
         let others = all.iter().filter(|&&other| other != port).map(|other| format!("127.0.0.1:{other}"));
         let others: Vec<_> = others.collect();
         if !others.is_empty() {

@@ -18,7 +18,7 @@ use super::access::Access;
 use super::children::{Child, Children};
 use super::form::{FormError, connect, connected, is_refusal, is_single, seen, text, wait_for};
 use super::table::say;
-use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, container, stay};
+use super::{CLUSTER_PORT_OFFSET, DevError, FORM_WITHIN, Home, Signals, container, stay, with_binding};
 use crate::sys::clock;
 
 /// Between two looks at how far it is.
@@ -39,6 +39,9 @@ pub(super) struct Arguments {
     /// The directory of the certificates that `nuthatch dev --tls` has printed.
     #[arg(long, value_name = "DIR")]
     tls: Option<PathBuf>,
+    /// Accept clients on all IPv4 addresses, even without a password.
+    #[arg(long)]
+    expose: bool,
     /// Further options for the nodes, as they were given to `nuthatch dev`.
     #[arg(last = true)]
     options: Vec<String>,
@@ -48,15 +51,16 @@ pub(super) struct Arguments {
 pub(super) fn start(arguments: &Arguments) -> Result<(), DevError> {
     let mut home = Home::new(arguments.dir.as_deref(), arguments.port)?;
     let certificates = arguments.tls.as_ref().map(std::path::absolute).transpose()?;
-    let access = Access::new(arguments.port, &home.path, certificates, &arguments.options)?;
+    let options = with_binding(arguments.expose, &arguments.options);
+    let access = Access::new(arguments.port, &home.path, certificates, &options)?;
     // One thread: children are told to end when the thread that started them does.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let ended = runtime.block_on(run(arguments, &home.path, &access));
+    let ended = runtime.block_on(run(arguments, &home.path, &options, &access));
     home.keep_named_logs(&ended);
     ended
 }
 
-async fn run(arguments: &Arguments, dir: &Path, access: &Access) -> Result<(), DevError> {
+async fn run(arguments: &Arguments, dir: &Path, options: &[String], access: &Access) -> Result<(), DevError> {
     let no_cluster = |source| match is_refusal(&source) {
         true => FormError::Node(source).into(),
         false => DevError::NoCluster { port: arguments.port },
@@ -75,7 +79,7 @@ async fn run(arguments: &Arguments, dir: &Path, access: &Access) -> Result<(), D
     container::divide(&old, all.len(), access).await;
     let mut signals = Signals::new()?;
     let mut children = Children::default();
-    let start = |port| Child::start(port, &all, dir, access, &arguments.options);
+    let start = |port| Child::start(port, &all, dir, access, options);
     for &port in &new {
         children.add(start(port)?);
     }
