@@ -1,4 +1,5 @@
 # From the repository's root: docker build --build-arg NUTHATCH_BUILD=$(git rev-parse --short=8 HEAD) -f deploy/Dockerfile -t nuthatch .
+# Add `--target dropin` for the variant that replaces Redis's or Valkey's image.
 ARG BASE=debian:bookworm-slim
 # The stage that provides the binary. deploy/release chooses `prebuilt`, with a context that holds it.
 ARG BINARY=compiled
@@ -15,19 +16,39 @@ COPY . /source
 
 FROM ${BINARY} AS binary
 
-FROM ${BASE}
-# The CA certificates are for backups to S3.
+FROM ${BASE} AS common
+# The CA certificates are for backups to S3, and redis-cli is for health checks.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates \
-    && rm -rf /var/lib/apt/lists/* \
-    && useradd --uid 10001 --user-group --home-dir /data --shell /usr/sbin/nologin nuthatch \
-    && install -d -o nuthatch -g nuthatch /data
-COPY --from=binary /source/nuthatch /usr/local/bin/nuthatch
-USER 10001:10001
-# Fails if the binary needs a newer glibc than the base has.
-RUN ["nuthatch", "--version"]
+    && apt-get install -y --no-install-recommends ca-certificates redis-tools \
+    && rm -rf /var/lib/apt/lists/*
+# redis-tools has added the user redis. It gets the ID that owns the volumes of Redis's and Valkey's images.
+RUN useradd --uid 10001 --user-group --home-dir /data --shell /usr/sbin/nologin nuthatch \
+    && groupmod --non-unique --gid 999 redis \
+    && usermod --non-unique --uid 999 --home /data redis \
+    && groupadd --non-unique --gid 999 valkey \
+    && useradd --system --non-unique --uid 999 --gid 999 --home-dir /data --shell /usr/sbin/nologin valkey \
+    && ln -s redis-server /usr/local/bin/valkey-server \
+    && ln -s /usr/bin/redis-cli /usr/local/bin/redis-cli
+COPY --from=binary /source/nuthatch /source/deploy/image/* /usr/local/bin/
+# The scripts have the modes of the checkout. The binary fails here if it needs a newer glibc than the base has.
+RUN find /usr/local/bin -type f -not -perm 755 -exec chmod 755 {} + \
+    && nuthatch-entrypoint --version
 WORKDIR /data
+
+# Starts as root, and is open to the network without a command. Users of the standard image rely on the opposite.
+FROM common AS dropin
+# Any `user:` can write a new volume. Unlike dash, bash execs the command of `sh -c`, so that SIGTERM reaches the server.
+RUN install -d -o redis -g redis -m 1777 /data \
+    && ln -sf bash /bin/sh
+VOLUME /data
+EXPOSE 6379
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["redis-server"]
+
+FROM common AS standard
+RUN install -d -o nuthatch -g nuthatch /data
+USER 10001:10001
 VOLUME /data
 EXPOSE 6379 16379
-ENTRYPOINT ["nuthatch"]
+ENTRYPOINT ["nuthatch-entrypoint"]
 CMD ["server"]

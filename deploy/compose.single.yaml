@@ -23,7 +23,8 @@ x-node: &node
     NUTHATCH_REQUIREPASS: ${NUTHATCH_PASSWORD:?choose a password}
     REDISCLI_AUTH: ${NUTHATCH_PASSWORD:?choose a password}
   healthcheck:
-    test: [CMD, nuthatch, status, "localhost:6379"]
+    # Only this node's readiness: `nuthatch status` fails on every node while one is down.
+    test: [CMD-SHELL, "redis-cli -h localhost -p 6379 info | grep -q ^node_readiness:ready"]
     interval: 5s
     timeout: 15s
     start_period: 60s
