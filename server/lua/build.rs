@@ -15,6 +15,8 @@ fn main() {
     }
     // Lua checks for signed overflow after the fact, as in `unpack`. The compiler must not remove that (CVE-2025-46817).
     build.flag("-fwrapv");
+    // On ARM, the compiler would fuse the multiplication and subtraction of `%`, which changes its result for large numbers.
+    build.flag("-ffp-contract=off");
     build
         .file("interpreter.c")
         .include("vendor")

@@ -22,6 +22,29 @@
 #define loadsbytecode(L) 0
 #endif
 
+/*
+** C leaves the conversion of a number that is out of range undefined. Scripts
+** get x86-64's results everywhere: ARM would print 0 for format('%x', -1).
+*/
+#ifdef __x86_64__
+#define toint64(n) ((int64_t)(n))
+#else
+static inline int64_t toint64 (lua_Number n) {
+  return n >= -0x1p63 && n < 0x1p63 ? (int64_t)n : INT64_MIN;
+}
+#undef lua_number2integer
+#define lua_number2integer(i,n) ((i) = (lua_Integer)toint64(n))
+#endif
+
+static inline int toint32 (lua_Number n) {
+  return n >= -0x1p31 && n < 0x1p31 ? (int)n : INT32_MIN;
+}
+
+static inline uint64_t touint64 (lua_Number n) {
+  if (n >= 0x1p64) return 0;
+  return n >= 0x1p63 ? (uint64_t)n : (uint64_t)toint64(n);
+}
+
 /* Takes under 2 MiB of the 8 MiB stack that scripts run on. */
 #define MAXMATCHDEPTH 10000
 

@@ -14,7 +14,11 @@ use nuthatch_node::failpoints::CLOCK_RATE;
 use crate::conformance::Trouble;
 
 /// Where Debian has libfaketime.
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
+const FAKETIME: &str = if cfg!(target_arch = "aarch64") {
+    "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1"
+} else {
+    "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1"
+};
 
 /// The file in a node's directory that it relies on.
 pub const METADATA_FILE: &str = "metadata.redb";

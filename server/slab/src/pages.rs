@@ -29,6 +29,9 @@ pub unsafe trait Source {
     /// It came from [`Self::allocate`] with that length, and is not used any more.
     unsafe fn free(&self, region: usize, len: usize);
 
+    /// The size of the system's pages, of which [`Self::release`] can return only whole ones. ARM kernels have up to 64 KiB.
+    fn page_size(&self) -> usize;
+
     /// Returns pages to the system. They stay usable.
     ///
     /// # Safety
@@ -200,6 +203,16 @@ impl Pages {
             drop(state);
             // SAFETY: the whole region is free, and the pool has forgotten it.
             unsafe { source.free(merged, merged_len) };
+            return len;
+        }
+        // A system page that several runs share stays resident until the last of them is released.
+        let page = source.page_size();
+        for edge in [start, start + len] {
+            let shared = edge - edge % page;
+            if shared != edge && merged <= shared && shared + page <= merged + merged_len {
+                // SAFETY: the page is free, and no thread can take it while the pool is locked.
+                unsafe { source.release(shared, page) };
+            }
         }
         len
     }

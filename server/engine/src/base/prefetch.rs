@@ -1,7 +1,7 @@
 //! Asking the processor for a cache line before it is needed: a hint without effect on what the program computes.
 //!
 //! A batch of requests is known before its first one runs, so the memory all of them will touch can be on its way at once
-//! instead of one miss after the other. On other processors than x86-64 nothing is asked for, and nothing else changes.
+//! instead of one miss after the other. On other processors than x86-64 and aarch64 nothing is asked for.
 
 /// Brings the cache line of that address closer, if the processor can. The address need not be valid.
 #[inline]
@@ -12,6 +12,11 @@ pub(crate) fn line<T>(address: *const T) {
     unsafe {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         _mm_prefetch::<_MM_HINT_T0>(address.cast());
+    }
+    #[cfg(all(target_arch = "aarch64", not(miri)))]
+    // SAFETY: as above. The intrinsic for this instruction is not stable.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address.addr(), options(readonly, nostack, preserves_flags));
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = address;

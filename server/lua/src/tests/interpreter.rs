@@ -244,3 +244,17 @@ fn other_states_have_all_libraries_and_bytecode_only_with_a_vendored_mlua() {
         assert_eq!(lua.load(code).eval::<i32>().ok(), is_vendored.then_some(7), "{code}");
     }
 }
+
+#[test]
+fn numbers_do_not_depend_on_the_processor() {
+    let bench = Bench::new();
+    for condition in [
+        "string.format('%x %x %x', -1, 2^63, 2^64) == 'ffffffffffffffff 8000000000000000 0'",
+        "string.format('%d', 2^63) == '-9223372036854775808'",
+        "string.format('%c', 2^40) == ''",
+        "string.sub('abc', 1, math.huge) == ''",
+        "2^62 % 7 == 0",
+    ] {
+        bench.check(&format!("return {condition}"), ":1");
+    }
+}

@@ -80,8 +80,12 @@ unsafe impl Source for Regions {
         unsafe { unmap(region, len) }
     }
 
+    fn page_size(&self) -> usize {
+        rustix::param::page_size()
+    }
+
     unsafe fn release(&self, start: usize, len: usize) {
-        let page = rustix::param::page_size();
+        let page = self.page_size();
         let first = start.next_multiple_of(page);
         let len = ((start + len) / page * page).saturating_sub(first);
         let first = ptr::with_exposed_provenance_mut::<u8>(first);
@@ -168,13 +172,19 @@ pub(super) fn allocate(size: usize) -> Option<NonNull<u8>> {
 /// For a size above [`BLOCK_MAX`].
 pub(super) fn allocate_zeroed(size: usize) -> Option<NonNull<u8>> {
     let (block, content) = retry(|| SLABS.allocate_large(size))?;
-    let release_zeroes = cfg!(target_os = "linux") && rustix::param::page_size() == PAGE;
+    let release_zeroes = cfg!(target_os = "linux");
+    let len = size.next_multiple_of(PAGE);
+    let page = Regions.page_size();
     // SAFETY: the block is new, and has whole pages.
     unsafe {
         match content {
-            Content::Fresh if release_zeroes => {}
-            Content::Reused if release_zeroes && size >= LAZY_ZEROS_FROM => {
-                Regions.release(block.addr().get(), size.next_multiple_of(PAGE))
+            Content::Fresh if release_zeroes && page == PAGE => {}
+            Content::Fresh | Content::Reused if release_zeroes && size >= LAZY_ZEROS_FROM.max(page) => {
+                Regions.release(block.addr().get(), len);
+                // Larger system pages may be shared with the neighbouring blocks, and then keep their bytes.
+                let edge = page - PAGE;
+                block.write_bytes(0, edge);
+                block.add(len - edge).write_bytes(0, edge);
             }
             Content::Fresh | Content::Reused => block.write_bytes(0, size),
         }

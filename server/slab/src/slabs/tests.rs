@@ -1,6 +1,7 @@
 //! The allocator against a list of its blocks. These tests also run under Miri.
 
 use std::alloc::{self, Layout};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 
@@ -15,6 +16,9 @@ const SCALE: usize = if cfg!(miri) { 1 } else { 100 };
 struct Heap {
     bytes: AtomicUsize,
     limit: usize,
+    page_size: usize,
+    /// The numbers of the system pages that were released whole.
+    released: Mutex<BTreeSet<usize>>,
 }
 
 fn layout(len: usize) -> Layout {
@@ -37,14 +41,19 @@ unsafe impl Source for Heap {
         unsafe { alloc::dealloc(pointer(region).unwrap().as_ptr(), layout(len)) };
     }
 
+    fn page_size(&self) -> usize {
+        self.page_size
+    }
+
     unsafe fn release(&self, start: usize, len: usize) {
+        self.released.lock().extend(start.div_ceil(self.page_size)..(start + len) / self.page_size);
         // SAFETY: the pages are unused. Overwriting them shows if they were not.
         unsafe { pointer(start).unwrap().write_bytes(0xdd, len) };
     }
 }
 
 fn slabs(limit: usize) -> Slabs<Heap> {
-    Slabs::new(Heap { bytes: AtomicUsize::new(0), limit })
+    Slabs::new(Heap { bytes: AtomicUsize::new(0), limit, page_size: SLAB, released: Mutex::default() })
 }
 
 /// A block that is filled with one byte.
@@ -286,4 +295,20 @@ fn large_blocks_keep_their_bytes_and_leave_no_holes() {
         assert!(slabs.committed() <= (peak + 3 * SLAB) as u64, "step {step}");
     }
     free_all(&slabs, blocks);
+}
+
+#[test]
+fn a_system_page_returns_with_the_last_block_on_it() {
+    for page_size in [PAGE, 4 * PAGE, 16 * PAGE] {
+        let mut slabs = slabs(usize::MAX);
+        slabs.source.page_size = page_size;
+        let mut blocks = Vec::from_iter((0..5).filter_map(|_| Block::new(&slabs, 5 * PAGE, 1, None)));
+        let pages = blocks[0].address.addr().get() / page_size..blocks[4].address.addr().get() / page_size;
+        for index in [1, 2, 0, 0] {
+            blocks.remove(index).free(&slabs, None);
+            slabs.release_idle(0);
+        }
+        assert_eq!(*slabs.source.released.lock(), pages.collect(), "{page_size}");
+        free_all(&slabs, blocks);
+    }
 }
