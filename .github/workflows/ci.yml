@@ -14,14 +14,19 @@ concurrency:
 
 jobs:
   run:
-    name: ${{ matrix.mode }}
+    name: ${{ matrix.mode }}${{ endsWith(matrix.runner, '-arm') && ' on aarch64' || '' }}
     strategy:
       fail-fast: false
       matrix:
         # `artifacts` adds rustdoc and the benches.
         mode: [main, artifacts]
-    # Its redis-server package is 7.0, and the image has conda for the newer peers.
-    runs-on: ubuntu-24.04
+        # Its redis-server package is 7.0, and the image has conda for the newer peers.
+        runner: [ubuntu-24.04]
+        # These modes need no peers from conda-forge, and no instruction baseline.
+        include:
+          - { mode: fast, runner: ubuntu-24.04-arm }
+          - { mode: faults, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 65
     steps:
       - uses: actions/checkout@v4
@@ -36,8 +41,15 @@ jobs:
           path: |
             ~/.cache/nuthatch
             ~/.cargo/registry
-          key: ${{ matrix.mode }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/**', '.github/workflows/ci.yml') }}
-          restore-keys: ${{ matrix.mode }}-
+          key: ${{ runner.arch }}-${{ matrix.mode }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/**', '.github/workflows/ci.yml') }}
+          restore-keys: ${{ runner.arch }}-${{ matrix.mode }}-
+      # The base of .ci/changed. The cache above is saved only when its key changes.
+      - if: matrix.mode == 'main'
+        uses: actions/cache@v4
+        with:
+          path: ~/.cache/nuthatch/passed
+          key: passed-${{ github.sha }}
+          restore-keys: passed-
       - run: .ci/run ${{ matrix.mode }}
 
   msrv:

@@ -10,7 +10,15 @@ permissions:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    name: ${{ matrix.architecture }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # Each on its own processor, because the profile-guided build runs the server.
+        include:
+          - { architecture: x86_64, runner: ubuntu-24.04 }
+          - { architecture: aarch64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -22,10 +30,18 @@ jobs:
         run: >-
           docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" rust:1.95-bookworm
           sh -c 'rustup component add llvm-tools && /source/deploy/release archive package'
-      - name: image
+      - name: images
         run: deploy/release --binary target/pgo/nuthatch image
+      - name: the images serve redis-cli
+        run: |
+          for suffix in '' -dropin; do
+            container=$(docker run --detach "nuthatch:$(.ci/version.py)$suffix")
+            timeout 60 sh -c "until docker exec $container redis-cli -e save; do sleep 1; done"
+            docker stop "$container"
+            test "$(docker wait "$container")" = 0
+          done
       - uses: actions/upload-artifact@v4
         with:
-          name: nuthatch
+          name: nuthatch-${{ matrix.architecture }}
           path: target/dist
           if-no-files-found: error
