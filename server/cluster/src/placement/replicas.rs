@@ -27,6 +27,8 @@ struct Group<'a> {
     silent: usize,
     /// The replicas that have the shard's data.
     in_sync: Vec<&'a Node>,
+    /// The other replicas that respond and may move.
+    syncing: Vec<&'a Node>,
 }
 
 struct Plan<'a> {
@@ -101,9 +103,11 @@ impl<'a> Group<'a> {
         let staying =
             replicas.filter(|node| node.state == NodeState::Active && !shard.is_drained(grant(node)));
         let (live, silent): (Vec<_>, Vec<_>) = staying.partition(|node| responds(node.id));
-        let in_sync = live.iter().copied().filter(|node| is_up && shard.is_in_sync(grant(node))).collect();
+        let (in_sync, mut syncing): (Vec<&Node>, Vec<&Node>) =
+            live.iter().copied().partition(|node| is_up && shard.is_in_sync(grant(node)));
+        syncing.retain(|node| !node.profile.pinned);
         let (responding, silent) = (live.len() + usize::from(is_up), silent.len() + usize::from(is_silent));
-        Self { members: [primary].into_iter().chain(live).collect(), responding, silent, in_sync }
+        Self { members: [primary].into_iter().chain(live).collect(), responding, silent, in_sync, syncing }
     }
 
     fn movable(&self) -> impl Iterator<Item = &'a Node> {
@@ -135,9 +139,24 @@ impl<'a> Plan<'a> {
         let available = self.spares.len() + self.groups.iter().map(surplus).sum::<usize>();
         match smallest {
             Some(group) if size(&self.groups[group]) <= wanted => self.add_replica(group),
-            Some(group) if has_spare && available <= wanted => self.add_replica(group),
+            Some(group) if has_spare && available <= wanted => {
+                self.found_with_syncing(wanted - available + 1).or_else(|| self.add_replica(group))
+            }
             Some(_) | None => self.found(),
         }
+    }
+
+    /// Founds a shard that needs `count` surplus replicas which are still syncing. Otherwise nodes that join seconds apart
+    /// would all stay surplus, because only a spare founds a shard.
+    fn found_with_syncing(&mut self, count: usize) -> Option<()> {
+        let donors = self.groups.iter().filter(|group| group.in_sync.len() >= self.kept);
+        let syncing: Vec<_> = donors.flat_map(|group| &group.syncing).copied().take(count).collect();
+        if syncing.len() < count {
+            return None;
+        }
+        self.found()?;
+        self.spares.extend(syncing);
+        Some(())
     }
 
     /// Makes a spare the primary of a new shard, away from the other primaries.
@@ -145,7 +164,13 @@ impl<'a> Plan<'a> {
         let primaries = self.neighbours(self.groups.iter().map(|group| group.members[0]));
         let primary = *self.spares.iter().min_by_key(move |node| primaries(node))?;
         self.spares.retain(|node| node.id != primary.id);
-        self.groups.push(Group { members: vec![primary], responding: 1, silent: 0, in_sync: Vec::new() });
+        self.groups.push(Group {
+            members: vec![primary],
+            responding: 1,
+            silent: 0,
+            in_sync: Vec::new(),
+            syncing: Vec::new(),
+        });
         Some(())
     }
 
@@ -231,6 +256,21 @@ mod tests {
             let primary = shard.primary.node;
             let expected = TopologyChange::Replicate { node: node_id(5), primary };
             assert_eq!(assign_replicas(&five, 1, 1, |id| id != primary), [expected]);
+        }
+    }
+
+    #[test]
+    fn nodes_that_join_during_each_others_resync_found_a_shard() {
+        for copies in 2..=3u8 {
+            let wanted = usize::from(copies - 1);
+            let mut topology = settle(join(alone(), 2..=2 * copies), wanted);
+            for number in 2 * copies + 1..=3 * copies {
+                let joined = join(topology, number..=number);
+                let changes = assign_replicas(&joined, wanted, 1, |_| true);
+                topology = apply(joined, &changes);
+            }
+            assert_eq!(sizes(&topology), [usize::from(copies); 3]);
+            assert_eq!(assign_replicas(&topology, wanted, 1, |_| true), []);
         }
     }
 
