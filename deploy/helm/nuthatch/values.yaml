@@ -52,11 +52,10 @@ config:
   maxmemory-policy: allkeys-s3fifo
   log-format: json
 
-# A node fills its container's memory limit, and stays within it.
+# A node fills its container's memory limit, and stays within it. The memory request follows the limit.
 resources:
   requests:
     cpu: 500m
-    memory: 1536Mi
   limits:
     memory: 1536Mi
 
@@ -81,3 +80,64 @@ terminationGracePeriodSeconds: 120
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+# A podAntiAffinity replaces the chart's preference for different zones.
+affinity: {}
+priorityClassName: ""
+
+# Objects are called RELEASE-NAME, where NAME is nameOverride, the chart's alias or nuthatch. fullnameOverride replaces all of that.
+# Choose both at the first install; see docs/guides/KUBERNETES.md.
+nameOverride: ""
+fullnameOverride: ""
+# For the pods and all other objects but the volume claims, whose template Kubernetes cannot change.
+commonLabels: {}
+podLabels: {}
+
+# In both contexts, a field replaces the chart's, and "" removes it.
+# The chart sets runAsNonRoot, the runtime's seccompProfile, and 10001 as runAsUser, runAsGroup and fsGroup.
+podSecurityContext: {}
+# The container's. The chart sets readOnlyRootFilesystem, turns off allowPrivilegeEscalation and drops all capabilities.
+securityContext: {}
+
+# Nodes never call the Kubernetes API, so no token is mounted.
+serviceAccount:
+  create: false
+  # Empty: the name of the other objects with `create`, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
+
+# Lists in Kubernetes's own format. An option under `config` can refer to a variable as $(NAME).
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
+service:
+  # Clients outside Kubernetes need proxyPort or memcachedPort, because redirections name pods.
+  type: ClusterIP
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# Limits incoming connections. Each list is the `from` of a rule, but an empty one admits nothing.
+networkPolicy:
+  enabled: false
+  # To port, proxyPort, sentinelPort and memcachedPort. By default, the pods of this namespace.
+  clients:
+    - podSelector: {}
+  # To httpPort. By default, the pods of all namespaces.
+  monitoring:
+    - namespaceSelector: {}
+  # To all ports, like the cluster's own pods. Proxy-only sidecars need this.
+  peers: []
+
+# Objects for the Prometheus Operator, with the labels by which your Prometheus selects them.
+metrics:
+  podMonitor:
+    enabled: false
+    labels: {}
+    interval: 30s
+    # A Secret with the `username` and `password` of a user that has +info. Empty: the default user.
+    existingSecret: ""
+  # The rules of alerts.yml, for the monitor's job: nuthatch/NAMESPACE/NAME.
+  prometheusRule:
+    enabled: false
+    labels: {}

@@ -1,19 +1,3 @@
-{{/* Short enough for the suffixes that services and StatefulSets add. */}}
-{{- define "nuthatch.name" -}}
-{{- ternary .Release.Name (printf "%s-nuthatch" .Release.Name) (contains "nuthatch" .Release.Name) | trunc 52 | trimSuffix "-" -}}
-{{- end -}}
-
-{{- define "nuthatch.selector" -}}
-app.kubernetes.io/name: nuthatch
-app.kubernetes.io/instance: {{ .Release.Name | quote }}
-{{- end -}}
-
-{{- define "nuthatch.labels" -}}
-{{ include "nuthatch.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-{{- end -}}
-
 {{- define "nuthatch.pods" -}}
 {{- mul .Values.shards (add1 .Values.replicasPerShard) -}}
 {{- end -}}
@@ -43,6 +27,26 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{- define "nuthatch.secret" -}}
 {{- .Values.auth.existingSecret | default (include "nuthatch.name" .) -}}
+{{- end -}}
+
+{{/* Kubernetes would default the request too, but only in the pods, and policy checkers read the StatefulSet. */}}
+{{- define "nuthatch.resources" -}}
+{{- $resources := .Values.resources | default dict | deepCopy -}}
+{{- with ($resources.limits).memory -}}
+{{- $_ := set $resources "requests" (merge ($resources.requests | default dict) (dict "memory" .)) -}}
+{{- end -}}
+{{- toYaml $resources -}}
+{{- end -}}
+
+{{/* A spread constraint on zones would make the scheduler skip machines without that label, for both constraints. */}}
+{{- define "nuthatch.affinity" -}}
+podAntiAffinity:
+  preferredDuringSchedulingIgnoredDuringExecution:
+    - weight: 100
+      podAffinityTerm:
+        topologyKey: topology.kubernetes.io/zone
+        labelSelector:
+          matchLabels: {{- include "nuthatch.selector" . | nindent 12 }}
 {{- end -}}
 
 {{/* YAML reads an unquoted yes as a Boolean, and Helm prints large numbers with an exponent. */}}

@@ -4,6 +4,8 @@ kind: Service
 metadata:
   name: {{ include "nuthatch.name" . }}-headless
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
+  annotations:
+    nuthatch/chart: {{ .Chart.Name | quote }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -21,7 +23,18 @@ kind: Service
 metadata:
   name: {{ include "nuthatch.name" . }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
+  {{- $service := (include "nuthatch.values" . | fromJson).service }}
+  {{- with $service.annotations }}
+  annotations: {{- include "nuthatch.strings" (list .) | nindent 4 }}
+  {{- end }}
 spec:
+  {{- /* Naming the default would undo a type that was patched into a Service of 0.1.4. */}}
+  {{- if ne $service.type "ClusterIP" }}
+  type: {{ $service.type }}
+  {{- end }}
+  {{- if and (eq $service.type "LoadBalancer") $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml $service.loadBalancerSourceRanges | nindent 4 }}
+  {{- end }}
   selector: {{- include "nuthatch.selector" . | nindent 4 }}
   ports:
     - { name: redis, port: {{ .Values.port }} }

@@ -8,6 +8,8 @@
 {{- $preStop := dig "preStopSeconds" 5 $values | int }}
 {{- $lastCopyWait := dig "lastCopyWaitSeconds" 3600 $values | int }}
 {{- $tls := .Values.tls.secretName }}
+{{- $custom := include "nuthatch.values" . | fromJson }}
+{{- include "nuthatch.claimNames" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -23,7 +25,7 @@ spec:
     matchLabels: {{- include "nuthatch.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "nuthatch.labels" . | nindent 8 }}
+      labels: {{- include "nuthatch.labelsWith" (list . $custom.podLabels) | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
       automountServiceAccountToken: false
@@ -32,22 +34,15 @@ spec:
       imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        seccompProfile:
-          type: RuntimeDefault
-      # A spread constraint on zones would make the scheduler skip machines without that label, for both constraints.
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: topology.kubernetes.io/zone
-                labelSelector:
-                  matchLabels: {{- include "nuthatch.selector" . | nindent 20 }}
+      {{- if or $custom.serviceAccount.create $custom.serviceAccount.name }}
+      serviceAccountName: {{ $custom.serviceAccount.name | default (include "nuthatch.name" .) | quote }}
+      {{- end }}
+      {{- with $custom.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      {{- $podSecurity := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 "seccompProfile" (dict "type" "RuntimeDefault") }}
+      securityContext: {{- include "nuthatch.overlay" (list $podSecurity $custom.podSecurityContext) | nindent 8 }}
+      affinity: {{- include "nuthatch.overlay" (list (include "nuthatch.affinity" . | fromYaml) $custom.affinity) | nindent 8 }}
       {{- $spread := dict "kubernetes.io/hostname" .Values.spread }}
       {{- if .Values.requireZones }}{{ $_ := set $spread "topology.kubernetes.io/zone" "DoNotSchedule" }}{{ end }}
       topologySpreadConstraints:
@@ -121,6 +116,10 @@ spec:
             # For `kubectl exec POD -- nuthatch status`.
             - name: REDISCLI_AUTH
               valueFrom: { secretKeyRef: { name: {{ include "nuthatch.secret" . | quote }}, key: password } }
+            {{- with $custom.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with $custom.extraEnvFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - { name: redis, containerPort: {{ .Values.port }} }
             - { name: cluster, containerPort: {{ add .Values.port 10000 }} }
@@ -143,11 +142,9 @@ spec:
             {{- end }}
             periodSeconds: 2
             timeoutSeconds: 2
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+          resources: {{- include "nuthatch.resources" . | nindent 12 }}
+          {{- $security := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+          securityContext: {{- include "nuthatch.overlay" (list $security $custom.securityContext) | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: auth, mountPath: /etc/nuthatch/auth, readOnly: true }
@@ -160,6 +157,7 @@ spec:
             {{- if .Values.auth.previousSecret }}
             - { name: previous, mountPath: /etc/nuthatch/previous, readOnly: true }
             {{- end }}
+            {{- with $custom.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: auth
           secret: { secretName: {{ include "nuthatch.secret" . | quote }} }
@@ -175,6 +173,7 @@ spec:
         - name: previous
           secret: { secretName: {{ . | quote }} }
         {{- end }}
+        {{- with $custom.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data
