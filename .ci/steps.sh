@@ -22,6 +22,13 @@ skip() { # name, reason
   printf '%-28s SKIPPED, %s\n' "$1" "$2" >>"$logs/summary"
 }
 
+# Whether a matching path has changed since the last run that passed. In doubt, one has.
+has_changed() { # patterns of .ci/changed
+  local paths
+  paths=$(.ci/changed "$@") || return 0
+  [ -n "$paths" ]
+}
+
 # Runs a function of steps in the background. `finish_job` shows its output.
 start_job() { # niceness, function, arguments...
   # In a process group of its own, so that `stop_jobs` can end all of it.
