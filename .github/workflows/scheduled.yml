@@ -29,7 +29,7 @@ jobs:
         run: rustup toolchain install stable --profile minimal && rustup default stable
       - if: matrix.job == 'miri'
         run: rustup toolchain install nightly --profile minimal --component miri,rust-src
-      - if: matrix.job == 'differential'
+      - if: matrix.job == 'differential' || matrix.job == 'upgrade'
         run: sudo apt-get update && sudo apt-get install -y redis-server
       # With the compiler of ci.yml, which .ci/semver depends on.
       - if: matrix.job == 'full'
