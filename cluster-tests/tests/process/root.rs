@@ -26,6 +26,7 @@ mod following_redis;
 mod forming;
 #[cfg(target_os = "linux")]
 mod full_cache;
+mod full_stop;
 mod functions;
 mod http;
 mod inspection;

@@ -20,6 +20,11 @@ pub mod receipts {
     pub use crate::forwarding::receipts::*;
 }
 
+/// Whether a whole cluster is stopping.
+pub mod stopping {
+    pub use crate::placement::stopping::{ClusterStatus, MemberStatus, cluster_status};
+}
+
 /// The present values of properties.
 pub mod property {
     pub use crate::topology::property::codec::read::*;

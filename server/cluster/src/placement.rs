@@ -7,7 +7,7 @@
 
 pub(crate) mod replicas;
 pub(crate) mod single;
-mod stopping;
+pub(crate) mod stopping;
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! Whether a member can stop now without an outage that waiting for other members would avoid.
 
+use std::collections::BTreeMap;
+
 use nuthatch_proto::ids::NodeId;
 
 use crate::topology::{Grant, Node, Role, Topology};
@@ -22,6 +24,59 @@ pub fn reason_to_stay(topology: &Topology, id: NodeId) -> Option<&'static str> {
     (me.role == Role::Voter && up < all && up == all / 2 + 1).then_some("the majority needs its vote")
 }
 
+/// What a node knows of another member after probing it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberStatus {
+    /// It answers, and was not told to stop.
+    Running,
+    /// It has said that it was told to stop, and may have exited since.
+    Stopping,
+    /// It gave no notice, and its address refuses connections or leads to another node.
+    Exited,
+    /// It gave no notice, and may be running behind a partition.
+    Silent,
+}
+
+/// Whether a node that was told to stop still has a cluster to stay for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClusterStatus {
+    /// This member was not told to stop.
+    Running(NodeId),
+    /// The missing members may be a running cluster, or return as one.
+    Unknown,
+    /// All remaining members were told to stop.
+    Stopping,
+}
+
+/// The cluster is stopping if no member is seen running, and those unaccounted for are neither a majority of the voters nor
+/// all of the `others`. A crash accounts for a member only if this node `is_persistent`: otherwise a mistake would lose data.
+pub fn cluster_status(
+    topology: &Topology,
+    me: NodeId,
+    others: &BTreeMap<NodeId, MemberStatus>,
+    is_persistent: bool,
+) -> ClusterStatus {
+    let mut is_any_down = false;
+    let mut missing_voters = 0;
+    for node in topology.nodes().filter(|node| node.id != me) {
+        match others.get(&node.id) {
+            Some(MemberStatus::Running) => return ClusterStatus::Running(node.id),
+            Some(MemberStatus::Stopping) => is_any_down = true,
+            Some(MemberStatus::Exited) if is_persistent => is_any_down = true,
+            Some(MemberStatus::Exited | MemberStatus::Silent) => {
+                missing_voters += usize::from(node.role == Role::Voter)
+            }
+            // It has joined since the probes.
+            None => return ClusterStatus::Unknown,
+        }
+    }
+    if is_any_down && missing_voters <= topology.nodes_in_role(Role::Voter).count() / 2 {
+        ClusterStatus::Stopping
+    } else {
+        ClusterStatus::Unknown
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::{apply, cluster};
@@ -40,5 +95,30 @@ mod tests {
         let degraded =
             apply(whole, &[TopologyChange::SetState { node, incarnation, state: NodeState::Failed }]);
         assert_eq!(stays(&degraded), [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_cluster_is_stopping_only_if_no_majority_can_be_running() {
+        use MemberStatus::{Exited, Running, Silent, Stopping};
+        let voters = [10, 11].map(|n| TopologyChange::SetRole { node: node_id(n), role: Role::Voter });
+        let topology = apply(cluster("abc"), &voters);
+        // Two voters and a non-voter; the status with and without persistence.
+        let cases = [
+            ([Stopping, Stopping, Running], [ClusterStatus::Running(node_id(12)); 2]),
+            ([Stopping, Silent, Silent], [ClusterStatus::Stopping; 2]),
+            ([Silent, Silent, Stopping], [ClusterStatus::Unknown; 2]),
+            ([Exited, Silent, Stopping], [ClusterStatus::Stopping, ClusterStatus::Unknown]),
+        ];
+        for (members, expected) in cases {
+            let others = [1, 11, 12].map(node_id).into_iter().zip(members).collect();
+            let status = |is_persistent| cluster_status(&topology, node_id(10), &others, is_persistent);
+            assert_eq!([true, false].map(status), expected, "{members:?}");
+        }
+    }
+
+    #[test]
+    fn the_only_voter_does_not_take_a_partition_for_a_stop() {
+        let others = BTreeMap::from([(node_id(10), MemberStatus::Silent)]);
+        assert_eq!(cluster_status(&cluster("a"), node_id(1), &others, true), ClusterStatus::Unknown);
     }
 }

@@ -163,7 +163,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "The node's zone, shown in INFO and HELLO. A cluster spreads its voters and each shard's copies over zones.",
     ),
     works("cluster-announce-machine", Kind::Label, "", "The machine that runs this node, if its IP address does not tell, as in a container. A cluster spreads each shard's copies over machines."),
-    works("cluster-shutdown-wait", Kind::Integer(0, 2_147_483_647), "0", "Seconds that a cluster node keeps serving after SIGTERM or SIGINT while it has the last in-sync copy of a replicated shard, or the majority needs its vote. SHUTDOWN does not wait."),
+    works("cluster-shutdown-wait", Kind::Integer(0, 2_147_483_647), "0", "Seconds that a cluster node keeps serving after SIGTERM or SIGINT while it has the last in-sync copy of a replicated shard, or the majority needs its vote. The wait ends once all remaining members were told to stop. SHUTDOWN does not wait."),
     works(
         "cluster-allow-replica-migration",
         Kind::Bool,

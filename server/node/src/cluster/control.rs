@@ -11,6 +11,7 @@ mod admission;
 mod barrier;
 mod departure;
 mod forward;
+mod full_stop;
 mod handle;
 mod inspect;
 mod migrate;

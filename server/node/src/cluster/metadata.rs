@@ -31,6 +31,7 @@ pub(crate) mod register;
 pub(crate) mod rollback;
 pub(crate) mod seeds;
 pub(crate) mod shared;
+mod stop_notices;
 mod succession;
 mod transitions;
 pub(crate) mod upgrade;

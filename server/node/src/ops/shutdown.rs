@@ -81,20 +81,39 @@ fn waits_for_replicas(node: &Node, wish: Wish) -> bool {
     may_wait && !node.in_cluster() && !node.role.is_replica() && node.effects.feed.is_awaited()
 }
 
-/// Ends the node once its cluster can spare it, or after `cluster-shutdown-wait`: orchestrators do not know the shards.
+/// `cluster-shutdown-wait`, in seconds.
+fn shutdown_wait(node: &Node) -> u64 {
+    node.config.value("cluster-shutdown-wait").parse().unwrap_or(0)
+}
+
+/// Ends the node, but not at once if its cluster needs it: orchestrators do not know the shards.
 pub(crate) async fn on_signal(node: Arc<Node>, wish: Wish) {
-    let seconds = node.config.value("cluster-shutdown-wait").parse().unwrap_or(0);
-    if let Some(cluster) = node.cluster.as_ref().filter(|_| seconds > 0 && !wish.now) {
-        let (view, mut views) = (cluster.view(), cluster.subscribe());
-        if let Some(reason) = reason_to_stay(&view.topology, view.me) {
-            tracing::warn!(reason, seconds, "Delaying the shutdown until another node is back");
-            let spared = views.wait_for(|view| reason_to_stay(&view.topology, view.me).is_none());
-            if timeout(Duration::from_secs(seconds), spared).await.is_err() {
-                tracing::warn!("Shutting down although the cluster still needs this node");
-            }
-        }
+    if let Some(cluster) = &node.cluster {
+        cluster.mark_stopping();
+        stay_while_needed(&node, cluster, wish).await;
     }
     end(node, wish).await;
+}
+
+/// Waits until the cluster can spare this node or stops as a whole, for at most `cluster-shutdown-wait`.
+async fn stay_while_needed(node: &Node, cluster: &MetadataHandle, wish: Wish) {
+    let seconds = shutdown_wait(node);
+    if seconds == 0 || wish.now {
+        return;
+    }
+    let view = cluster.view();
+    let Some(reason) = reason_to_stay(&view.topology, view.me) else { return };
+    tracing::warn!(reason, seconds, "Delaying the shutdown until another node is back");
+    let disk = &node.effects.disk;
+    let is_persistent = saves(node, wish) || (disk.is_logging() && !disk.log.is_failing());
+    let mut views = cluster.subscribe();
+    tokio::select! {
+        _ = views.wait_for(|view| reason_to_stay(&view.topology, view.me).is_none()) => {}
+        () = cluster.await_full_stop(is_persistent) => tracing::info!("Shutting down with the whole cluster"),
+        () = sleep(Duration::from_secs(seconds)) => {
+            tracing::warn!("Shutting down although the cluster still needs this node");
+        }
+    }
 }
 
 /// Does what is to be done before the node stops, and has it stop; `false` if it goes on instead.
@@ -208,7 +227,11 @@ pub(crate) async fn leave(node: &Node, cluster: &MetadataHandle) {
         let _ = timeout(DRAIN_TIMEOUT.saturating_sub(drained_for).max(LEAVE_MIN), cluster.leave()).await;
         return;
     }
-    cluster.leave().await;
+    if shutdown_wait(node) > 0 {
+        tokio::join!(cluster.announce_stop(), cluster.leave());
+    } else {
+        cluster.leave().await;
+    }
     if !node.clients.has_had_channels() {
         return;
     }

@@ -154,6 +154,9 @@ impl Cluster for Service {
         let caller = request.extensions().get::<Arc<Caller>>();
         if let (Some(caller), Ok(node)) = (caller, request.get_ref().node_id[..].try_into()) {
             caller.introduce(NodeId(node));
+            if request.get_ref().stopping {
+                self.shared.stop_notices.insert(&self.shared.view().topology, NodeId(node));
+            }
             // Older releases do not say that they are members, but only members miss other nodes.
             if let Some(remote) = caller.remote.filter(|_| !request.get_ref().missing.is_empty()) {
                 self.shared.founding.note_call(remote.ip());
@@ -173,6 +176,7 @@ impl Cluster for Service {
             found: self.shared.exchange_addresses(request.into_inner()),
             libraries_revision: view.topology.libraries().revision.0,
             changed: Some(view.topology.changed().0),
+            stopping: self.shared.stop_notices.has_own(),
         }))
     }
 

@@ -31,6 +31,7 @@ impl Shared {
         if self.is_proxy_only {
             return request;
         }
+        request.stopping = self.stop_notices.has_own();
         if view.is_registered() && self.contact(&view) != MetadataContact::Lost {
             request.address = view.topology.node(view.me).map(|me| PeerAddress::from(&me.address).into());
         } else {

@@ -45,6 +45,7 @@ use super::migration::progress::Migrations;
 use super::numbers::ProposalNumbers;
 use super::presence::{Presence, Schedule};
 use super::reattach::Attachments;
+use super::stop_notices::StopNotices;
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::shard::Replication;
@@ -383,6 +384,7 @@ pub(crate) struct Shared {
     pub(crate) membership: tokio::sync::Mutex<()>,
     pub(crate) numbers: ProposalNumbers,
     pub(crate) presence: Presence,
+    pub(crate) stop_notices: StopNotices,
     pub(super) joins: JoinBatch,
     pub(crate) probes: Schedule,
     pub(super) proposal_permits: Semaphore,
@@ -449,6 +451,7 @@ impl Shared {
             membership: tokio::sync::Mutex::default(),
             numbers: ProposalNumbers::new(first_seq),
             presence: Presence::default(),
+            stop_notices: StopNotices::default(),
             joins: JoinBatch::default(),
             probes: Schedule::default(),
             proposal_permits: Semaphore::new(PROPOSALS_MAX),

@@ -1,0 +1,118 @@
+//! Tells the members that this node stops, and finds out whether they all do. [`cluster_status`] has the rule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nuthatch_cluster::internal::stopping::{ClusterStatus, MemberStatus, cluster_status};
+use nuthatch_cluster::topology::{Node, Role};
+use nuthatch_proto::ids::NodeId;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::MetadataHandle;
+use crate::cluster::metadata::shared::Shared;
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// How long a silent member can delay this node's exit.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A member that is only restarting has `cluster-node-timeout` to return, but no more than this.
+const RESTART_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+
+impl MetadataHandle {
+    /// From now on, this node's probes and answers say that it was told to stop.
+    pub(crate) fn mark_stopping(&self) {
+        self.shared.stop_notices.set_own();
+    }
+
+    /// Tells the members that may get their own signal only after this node has exited.
+    pub(crate) async fn announce_stop(&self) {
+        self.mark_stopping();
+        let view = self.view();
+        let Some(me) = view.topology.node(view.me) else { return };
+        // Other shards count only voters, so a large cluster need not connect every pair of nodes.
+        let probes = self.probe_members(|node| me.role == Role::Voter || node.shard == me.shard);
+        let _ = timeout(NOTICE_TIMEOUT, probes).await;
+    }
+
+    /// Returns once the whole cluster is stopping. `is_persistent` says whether this node's data survives its exit.
+    pub(crate) async fn await_full_stop(&self, is_persistent: bool) {
+        let mut previous = None;
+        loop {
+            let began = Instant::now();
+            let members = self.probe_members(|_| true).await;
+            let view = self.view();
+            let status = cluster_status(&view.topology, view.me, &members, is_persistent);
+            let is_repeated = previous.replace(status) == Some(status);
+            match status {
+                ClusterStatus::Stopping if is_repeated => return,
+                ClusterStatus::Stopping => {
+                    tracing::info!(
+                        "All remaining members were told to stop; waiting briefly for any that restart"
+                    );
+                    sleep_until(began + self.shared.rules().node_timeout.min(RESTART_TIMEOUT_MAX)).await;
+                }
+                ClusterStatus::Running(member) => {
+                    tracing::info!(%member, "Still serving: another member was not told to stop");
+                    self.await_stop_of(member).await;
+                }
+                ClusterStatus::Unknown => {
+                    if !is_repeated {
+                        tracing::warn!(
+                            "Still serving: too many members are missing to tell whether the cluster is stopping. \
+                             Start them, or send this node SHUTDOWN"
+                        );
+                    }
+                    sleep(POLL).await;
+                }
+            }
+        }
+    }
+
+    /// One running member settles the question, so a long wait probes no others.
+    async fn await_stop_of(&self, member: NodeId) {
+        loop {
+            sleep(POLL).await;
+            if self.probe_members(|node| node.id == member).await.get(&member) != Some(&MemberStatus::Running)
+            {
+                return;
+            }
+        }
+    }
+
+    async fn probe_members(&self, is_wanted: impl Fn(&Node) -> bool) -> BTreeMap<NodeId, MemberStatus> {
+        let view = self.view();
+        let mut probes = JoinSet::new();
+        for node in view.topology.nodes().filter(|node| node.id != view.me && is_wanted(node)) {
+            let shared = Arc::clone(&self.shared);
+            let node = node.clone();
+            probes.spawn_on(async move { (node.id, probe(&shared, &node).await) }, &self.shared.runtime);
+        }
+        let mut members = BTreeMap::new();
+        while let Some(result) = probes.join_next().await {
+            members.extend(result.ok());
+        }
+        members
+    }
+}
+
+async fn probe(shared: &Shared, node: &Node) -> MemberStatus {
+    let answer = shared.probe_member(&shared.address_of(node)).await;
+    let topology = &shared.view().topology;
+    match answer {
+        Ok(answer) if answer.node_id[..] == node.id.0 && answer.group_id[..] == topology.group().0 => {
+            if answer.stopping {
+                shared.stop_notices.insert(topology, node.id);
+                MemberStatus::Stopping
+            } else {
+                shared.stop_notices.remove(node.id);
+                MemberStatus::Running
+            }
+        }
+        _ if shared.stop_notices.contains(node) => MemberStatus::Stopping,
+        Err(error) if !error.is_connection_refused() => MemberStatus::Silent,
+        Ok(_) | Err(_) => MemberStatus::Exited,
+    }
+}
