@@ -86,7 +86,7 @@ impl Plan {
         features
             .retain(|feature| is_cluster || !matches!(feature, Async | Insync | Standby | Closes | Sidecar));
 
-        let [write, restart, pause_sidecar, lose_primary, others @ ..] = &STEPS;
+        let [write, restart, pause_sidecar, lose_primary, stop_cluster, others @ ..] = &STEPS;
         let applies =
             |step: &&Step| step.needs.is_empty() || step.needs.iter().any(|one| features.contains(one));
         let mut steps: Vec<_> = others.iter().filter(applies).collect();
@@ -101,7 +101,7 @@ impl Plan {
             steps.splice(swap..swap, others.iter().filter(|step| step.needs == [Mixed]));
         }
         // Last, so that they follow any upgrade.
-        steps.extend([pause_sidecar, lose_primary].into_iter().filter(applies));
+        steps.extend([pause_sidecar, lose_primary, stop_cluster].into_iter().filter(applies));
 
         if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
             features.insert(Held);

@@ -25,12 +25,13 @@ macro_rules! steps {
     };
 }
 
-/// Every seed takes the first four, if they apply.
-pub(super) static STEPS: [Step; 36] = steps![
+/// Every seed takes the first five, if they apply.
+pub(super) static STEPS: [Step; 37] = steps![
     data::write [],
     faults::restart [],
     faults::pause_sidecar [Sidecar],
     faults::lose_primary [Insync],
+    faults::stop_cluster [Insync],
     data::flush [],
     data::change_option [],
     data::change_eviction [Full, Quotas],

@@ -10,7 +10,7 @@ use crate::lifecycle::deployment::{CLOCK_ERRORS, Node};
 use crate::lifecycle::load::Disruption;
 use crate::lifecycle::model::{Key, TAGS, Type, Value};
 use crate::lifecycle::pick;
-use crate::lifecycle::plan::Feature::Limited;
+use crate::lifecycle::plan::Feature::{Limited, Mixed};
 
 impl Run<'_> {
     fn allow_crash(&mut self, nodes: &[usize]) {
@@ -34,7 +34,7 @@ impl Run<'_> {
     }
 
     /// Stops nodes, runs `meanwhile` on each, and starts them again.
-    fn restart_nodes(&mut self, nodes: &[usize], signal: &str, mut meanwhile: impl FnMut(&mut Node)) {
+    fn restart_nodes(&mut self, nodes: &[usize], signal: &str, meanwhile: impl FnMut(&mut Node)) {
         let is_clean = signal == "TERM";
         if is_clean {
             self.allow(Disruption::Shutdown)
@@ -42,6 +42,10 @@ impl Run<'_> {
             self.allow_crash(nodes)
         }
         nodes.iter().for_each(|&index| self.server(index).signal(signal));
+        self.start_after_exit(nodes, is_clean, meanwhile);
+    }
+
+    fn start_after_exit(&mut self, nodes: &[usize], is_clean: bool, mut meanwhile: impl FnMut(&mut Node)) {
         for &index in nodes {
             let status = self.deployment.nodes[index].server.process().wait();
             assert!(status.success() || !is_clean, "node {index} ended with {status}");
@@ -76,6 +80,26 @@ pub(super) fn restart(run: &mut Run<'_>) {
         "clock step" => node.machine.set_clock_error(clock_error),
         _ => {}
     });
+}
+
+/// Signals each node once the previous one has exited or is waiting, as may happen when a chart is uninstalled.
+pub(super) fn stop_cluster(run: &mut Run<'_>) {
+    if run.deployment.has(Mixed) {
+        return run.note("nodes of the last release would wait for each other");
+    }
+    let mut nodes = Vec::from_iter(0..run.deployment.nodes.len());
+    nodes.sort_by_cached_key(|_| run.rng.next_u64());
+    run.note(format!("nodes {nodes:?}, primaries {:?}", run.deployment.primaries()));
+    run.allow(Disruption::Shutdown);
+    let delays = |server: &Server| server.log().matches("Delaying the shutdown").count();
+    for &index in &nodes {
+        let server = &mut run.deployment.nodes[index].server;
+        server.ok("CONFIG SET cluster-shutdown-wait 3600 cluster-node-timeout 2000");
+        let before = delays(server);
+        server.signal("TERM");
+        eventually("it exits or waits", || server.has_ended() || delays(server) > before);
+    }
+    run.start_after_exit(&nodes, true, |_| {});
 }
 
 /// Pauses the primary of the proxy clients, or kills it and restarts it before or after a replica has taken over.
