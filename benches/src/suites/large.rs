@@ -51,7 +51,7 @@ impl<'a> Writer<'a> {
             let key = format!("session:{number:010}");
             let value = self.values[self.rng.below(self.values.len())];
             let ttl = (3 * 3600 + self.rng.below(21 * 3600)).to_string();
-            encode_request(&mut requests, &[b"SET", key.as_bytes(), value, b"EX", ttl.as_bytes()]);
+            encode_request(&mut requests, &[&b"SET"[..], key.as_bytes(), value, b"EX", ttl.as_bytes()]);
         }
         self.next += count;
         requests

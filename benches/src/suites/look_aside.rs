@@ -135,9 +135,9 @@ impl Client {
                 [format!("set {key} 0 {ttl} {}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat(),
             );
         } else if *ttl == 0 {
-            encode_request(out, &[b"SET", key.as_bytes(), value]);
+            encode_request(out, &[&b"SET"[..], key.as_bytes(), value]);
         } else {
-            encode_request(out, &[b"SET", key.as_bytes(), value, b"EX", ttl.to_string().as_bytes()]);
+            encode_request(out, &[&b"SET"[..], key.as_bytes(), value, b"EX", ttl.to_string().as_bytes()]);
         }
     }
 

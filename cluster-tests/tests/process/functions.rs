@@ -158,7 +158,7 @@ fn files_and_payloads_are_exchanged_with_peers() {
                 panic!("no payload")
             };
             to.ok("FUNCTION FLUSH");
-            to.connect().run_words(&[b"FUNCTION", &b"RESTORE"[..], &payload]);
+            to.connect().run_words(&[&b"FUNCTION"[..], &b"RESTORE"[..], &payload]);
             assert_eq!(results(to, EDITED.0), EDITED.1);
         }
 

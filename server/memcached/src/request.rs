@@ -168,7 +168,7 @@ impl Requests<'_> {
 
     /// How the next request is read depends on the outcome.
     pub(crate) fn log_in(&mut self, user: &[u8], password: &[u8], style: Style) {
-        encode_request(self.resp, &[b"AUTH", user, password]);
+        encode_request(self.resp, &[&b"AUTH"[..], user, password]);
         self.session.queue.push(Action::Login, style, b"", 0);
         self.session.queue.pause();
     }

@@ -213,7 +213,7 @@ fn random_values_get_no_dictionary_and_hide_no_later_ones() {
     let mut rng = Rng::new(1);
     for n in 0..2000 {
         let value: Vec<u8> = (0..100).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
-        cache.bench.run_words(&[b"SET", n.to_string().as_bytes(), &value]);
+        cache.bench.run_words(&[&b"SET"[..], n.to_string().as_bytes(), &value]);
     }
     assert_eq!(cache.settle(AMPLE), CompressionStats::default());
     assert_eq!(cache.bench.engine.estimate_compression(), 0);
@@ -226,7 +226,7 @@ fn large_random_values_do_not_keep_small_ones_from_their_dictionary() {
     let mut rng = Rng::new(1);
     let image: Vec<u8> = (0..125_000).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
     for n in 0..60 {
-        cache.bench.run_words(&[b"SET", format!("image{n}").as_bytes(), &image]);
+        cache.bench.run_words(&[&b"SET"[..], format!("image{n}").as_bytes(), &image]);
     }
     assert_eq!(cache.fill(1).dictionaries, 1);
 }

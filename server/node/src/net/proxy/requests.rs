@@ -206,7 +206,7 @@ mod tests {
         fn the_arguments_are_found_by_their_lengths(channel in "[a$\r\n]{0,12}", message in "[b$\r\n]{0,120}") {
             let words = [channel.as_bytes(), message.as_bytes()];
             let mut request = Vec::new();
-            encode_request(&mut request, &[b"publish", words[0], words[1]]);
+            encode_request(&mut request, &[&b"publish"[..], words[0], words[1]]);
             prop_assert_eq!(arguments(&request, words.map(<[u8]>::len)), words);
         }
     }

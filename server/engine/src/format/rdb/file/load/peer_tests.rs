@@ -30,7 +30,7 @@ fn every_key_of_a_snapshot_can_be_restored() {
             let expiry = key.expiry.map_or(0, |time| time.0).to_string();
             bench.db = key.db;
             assert_eq!(
-                bench.run_words(&[b"RESTORE", key.key, expiry.as_bytes(), &key.payload(), b"ABSTTL"]),
+                bench.run_words(&[&b"RESTORE"[..], key.key, expiry.as_bytes(), &key.payload(), b"ABSTTL"]),
                 "+OK"
             );
         }
