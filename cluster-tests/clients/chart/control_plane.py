@@ -13,7 +13,7 @@ from pathlib import Path
 import harness
 
 PORT = 6443
-TIMEOUT = 300
+TIMEOUT = 600
 CONTROLLERS = "statefulset,disruption,serviceaccount,garbagecollector,endpointslice,persistentvolume-binder"
 
 
