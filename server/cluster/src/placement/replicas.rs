@@ -105,7 +105,7 @@ impl<'a> Group<'a> {
         let (live, silent): (Vec<_>, Vec<_>) = staying.partition(|node| responds(node.id));
         let (in_sync, mut syncing): (Vec<&Node>, Vec<&Node>) =
             live.iter().copied().partition(|node| is_up && shard.is_in_sync(grant(node)));
-        syncing.retain(|node| !node.profile.pinned);
+        syncing.retain(|node| is_up && !node.profile.pinned);
         let (responding, silent) = (live.len() + usize::from(is_up), silent.len() + usize::from(is_silent));
         Self { members: [primary].into_iter().chain(live).collect(), responding, silent, in_sync, syncing }
     }
@@ -149,13 +149,16 @@ impl<'a> Plan<'a> {
     /// Founds a shard that needs `count` surplus replicas which are still syncing. Otherwise nodes that join seconds apart
     /// would all stay surplus, because only a spare founds a shard.
     fn found_with_syncing(&mut self, count: usize) -> Option<()> {
-        let donors = self.groups.iter().filter(|group| group.in_sync.len() >= self.kept);
-        let syncing: Vec<_> = donors.flat_map(|group| &group.syncing).copied().take(count).collect();
+        let mut syncing: Vec<&'a Node> = Vec::new();
+        for group in &self.groups {
+            let needed = self.kept.saturating_sub(group.in_sync.len());
+            syncing.extend(group.syncing.iter().skip(needed).copied());
+        }
         if syncing.len() < count {
             return None;
         }
         self.found()?;
-        self.spares.extend(syncing);
+        self.spares.extend(syncing.into_iter().take(count));
         Some(())
     }
 
@@ -261,10 +264,10 @@ mod tests {
 
     #[test]
     fn nodes_that_join_during_each_others_resync_found_a_shard() {
-        for copies in 2..=3u8 {
+        for (copies, settled) in [(2u8, 4u8), (3, 6), (2, 1), (3, 1)] {
             let wanted = usize::from(copies - 1);
-            let mut topology = settle(join(alone(), 2..=2 * copies), wanted);
-            for number in 2 * copies + 1..=3 * copies {
+            let mut topology = settle(join(alone(), 2..=settled), wanted);
+            for number in settled + 1..=3 * copies {
                 let joined = join(topology, number..=number);
                 let changes = assign_replicas(&joined, wanted, 1, |_| true);
                 topology = apply(joined, &changes);
