@@ -106,6 +106,55 @@ fn the_last_copy_waits_for_a_witness_but_not_for_a_proxy_only_node() {
 }
 
 #[test]
+fn copies_that_are_told_to_stop_together_do_not_count_on_each_other() {
+    // The topology lists a node as in sync while it drains its proxy port.
+    let mut nodes = single_layout::start::<3>(&options(&["--proxy-drain-delay", "1000"]));
+    let seed = nodes[0].address().to_string();
+    let mut witness = Server::start(
+        SERVER,
+        &[
+            "--cluster-layout",
+            "single",
+            "--witness",
+            "yes",
+            "--join",
+            &seed,
+            "--cluster-shutdown-wait",
+            "3600",
+        ],
+    );
+    for node in &nodes {
+        eventually("the witness has joined", || node.run("CLUSTER INFO").contains("cluster_known_nodes:4"));
+    }
+    write_alone(&nodes[0]);
+    for node in &nodes {
+        node.signal("TERM");
+    }
+    eventually("one exits", || nodes.iter_mut().any(Server::has_ended));
+    for node in &mut nodes {
+        eventually("it exits or waits", || node.has_ended() || node.log().contains(DELAYED));
+    }
+    eventually("the shard serves", || {
+        nodes.iter().any(|node| node.try_run("GET key").is_ok_and(|value| value == "last"))
+    });
+    witness.stop();
+    nodes.iter_mut().for_each(await_exit);
+}
+
+#[test]
+fn a_node_that_has_not_rejoined_does_not_wait() {
+    let [mut primary, mut replica, voter] = shard(&options(LOG));
+    replica.signal("STOP");
+    write_alone(&primary);
+    voter.signal("STOP");
+    primary.kill();
+    primary.restart();
+    primary.stop();
+    assert!(!primary.log().contains(DELAYED));
+    replica.kill();
+}
+
+#[test]
 fn a_member_that_returns_in_time_gets_the_last_copy() {
     let [mut primary, mut replica] = shard(&options(&["--cluster-node-timeout", "15000"]));
     replica.stop();

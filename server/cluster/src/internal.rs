@@ -22,7 +22,9 @@ pub mod receipts {
 
 /// Whether a whole cluster is stopping.
 pub mod stopping {
-    pub use crate::placement::stopping::{ClusterStatus, MemberStatus, cluster_status};
+    pub use crate::placement::stopping::{
+        ClusterStatus, MemberStatus, cluster_status, reason_to_stay_without,
+    };
 }
 
 /// The present values of properties.

@@ -8,10 +8,16 @@ use crate::topology::{Grant, Node, Role, Topology};
 
 /// Why the cluster cannot spare this member at the moment. A shard without replicas has nothing to wait for.
 pub fn reason_to_stay(topology: &Topology, id: NodeId) -> Option<&'static str> {
+    reason_to_stay_without(topology, id, &[])
+}
+
+/// The same as [`reason_to_stay`], once the `exiting` members are gone.
+pub fn reason_to_stay_without(topology: &Topology, id: NodeId, exiting: &[NodeId]) -> Option<&'static str> {
     // A silent node leaves its in-sync set long before it is declared failed.
     let is_up = |node: &&Node| {
         let grant = Grant { node: node.id, incarnation: node.incarnation };
         topology.is_running(grant)
+            && !exiting.contains(&node.id)
             && (node.witness || topology.shard_of(node.id).is_some_and(|shard| shard.is_in_sync(grant)))
     };
     let (me, shard) = (topology.node(id).filter(is_up)?, topology.shard_of(id)?);
@@ -29,8 +35,10 @@ pub fn reason_to_stay(topology: &Topology, id: NodeId) -> Option<&'static str> {
 pub enum MemberStatus {
     /// It answers, and was not told to stop.
     Running,
-    /// It has said that it was told to stop, and may have exited since.
+    /// It was told to stop, and waits for its cluster.
     Stopping,
+    /// It has said that it was told to stop, and is about to exit or has exited.
+    Exiting,
     /// It gave no notice, and its address refuses connections or leads to another node.
     Exited,
     /// It gave no notice, and may be running behind a partition.
@@ -61,7 +69,7 @@ pub fn cluster_status(
     for node in topology.nodes().filter(|node| node.id != me) {
         match others.get(&node.id) {
             Some(MemberStatus::Running) => return ClusterStatus::Running(node.id),
-            Some(MemberStatus::Stopping) => is_any_down = true,
+            Some(MemberStatus::Stopping | MemberStatus::Exiting) => is_any_down = true,
             Some(MemberStatus::Exited) if is_persistent => is_any_down = true,
             Some(MemberStatus::Exited | MemberStatus::Silent) => {
                 missing_voters += usize::from(node.role == Role::Voter)

@@ -36,7 +36,9 @@ pub(super) fn run(arguments: &[String], mode: Mode) -> ExitCode {
         if config.settings().persistence.stop_writes_on_save_error
             && let Err(problem) = permissions::check_directories(&config.settings())
         {
-            return fail(&format!("nuthatch: {problem}. To run without snapshots, set `save \"\"`.\n"));
+            return fail(&format!(
+                "nuthatch: {problem}. To store nothing, set `save \"\"` and `appendonly no`.\n"
+            ));
         }
     }
     let may_daemonize = mode != Mode::DevNode;

@@ -31,7 +31,7 @@ pub(crate) mod register;
 pub(crate) mod rollback;
 pub(crate) mod seeds;
 pub(crate) mod shared;
-mod stop_notices;
+pub(crate) mod stop_notices;
 mod succession;
 mod transitions;
 pub(crate) mod upgrade;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nuthatch_cluster::placement::reason_to_stay;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::maintenance::announce_moving;
@@ -89,8 +88,8 @@ fn shutdown_wait(node: &Node) -> u64 {
 /// Ends the node, but not at once if its cluster needs it: orchestrators do not know the shards.
 pub(crate) async fn on_signal(node: Arc<Node>, wish: Wish) {
     if let Some(cluster) = &node.cluster {
-        cluster.mark_stopping();
         stay_while_needed(&node, cluster, wish).await;
+        cluster.mark_exiting();
     }
     end(node, wish).await;
 }
@@ -101,14 +100,12 @@ async fn stay_while_needed(node: &Node, cluster: &MetadataHandle, wish: Wish) {
     if seconds == 0 || wish.now {
         return;
     }
-    let view = cluster.view();
-    let Some(reason) = reason_to_stay(&view.topology, view.me) else { return };
+    let Err(reason) = cluster.try_exit().await else { return };
     tracing::warn!(reason, seconds, "Delaying the shutdown until another node is back");
     let disk = &node.effects.disk;
     let is_persistent = saves(node, wish) || (disk.is_logging() && !disk.log.is_failing());
-    let mut views = cluster.subscribe();
     tokio::select! {
-        _ = views.wait_for(|view| reason_to_stay(&view.topology, view.me).is_none()) => {}
+        () = cluster.await_exit() => {}
         () = cluster.await_full_stop(is_persistent) => tracing::info!("Shutting down with the whole cluster"),
         () = sleep(Duration::from_secs(seconds)) => {
             tracing::warn!("Shutting down although the cluster still needs this node");
@@ -220,6 +217,7 @@ pub(crate) async fn leave(node: &Node, cluster: &MetadataHandle) {
     const QUIET: Duration = Duration::from_millis(300);
     const WAITS_MAX: usize = 10;
     const LEAVE_MIN: Duration = Duration::from_millis(200);
+    cluster.mark_exiting();
     drain(node, cluster).await;
     if cluster.is_proxy_only() {
         // It has nothing to hand over, and the cluster forgets a node that could not leave.

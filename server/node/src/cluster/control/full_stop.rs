@@ -1,10 +1,14 @@
 //! Tells the members that this node stops, and finds out whether they all do. [`cluster_status`] has the rule.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::stopping::{ClusterStatus, MemberStatus, cluster_status};
+use nuthatch_cluster::internal::stopping::{
+    ClusterStatus, MemberStatus, cluster_status, reason_to_stay_without,
+};
+use nuthatch_cluster::placement::reason_to_stay;
 use nuthatch_cluster::topology::{Node, Role};
 use nuthatch_proto::ids::NodeId;
 use tokio::task::JoinSet;
@@ -12,8 +16,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::MetadataHandle;
 use crate::cluster::metadata::shared::Shared;
+use crate::cluster::metadata::stop_notices::StopState;
 
 const POLL: Duration = Duration::from_millis(500);
+const EXIT_RETRY_MILLIS_MAX: u64 = 1000;
 
 /// How long a silent member can delay this node's exit.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,14 +28,48 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESTART_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 impl MetadataHandle {
-    /// From now on, this node's probes and answers say that it was told to stop.
-    pub(crate) fn mark_stopping(&self) {
-        self.shared.stop_notices.set_own();
+    /// From now on, this node's probes and answers say that it exits.
+    pub(crate) fn mark_exiting(&self) {
+        self.shared.stop_notices.set_own(StopState::Exiting);
+    }
+
+    /// Marks this node as exiting if the cluster can spare it. Otherwise it returns why not.
+    pub(crate) async fn try_exit(&self) -> Result<(), &'static str> {
+        let view = self.view();
+        // An unregistered process serves nothing, and holds only what is on its disk.
+        let Some(me) = view.topology.node(view.me).filter(|_| view.is_registered()) else { return Ok(()) };
+        let mut reason = reason_to_stay(&view.topology, view.me);
+        if reason.is_none() {
+            // The topology shows a departure only after the drain. Each node marks itself before it probes,
+            // so of two that count on each other, at least one sees the other's mark.
+            self.mark_exiting();
+            let is_voter = me.role == Role::Voter;
+            let mut members = self
+                .probe_members(|node| node.shard == me.shard || (is_voter && node.role == Role::Voter))
+                .await;
+            members.retain(|_, status| *status == MemberStatus::Exiting);
+            reason =
+                reason_to_stay_without(&self.view().topology, view.me, &Vec::from_iter(members.into_keys()));
+        }
+        let Some(reason) = reason else { return Ok(()) };
+        self.shared.stop_notices.set_own(StopState::Waiting);
+        Err(reason)
+    }
+
+    /// Repeats [`Self::try_exit`] until it succeeds.
+    pub(crate) async fn await_exit(&self) {
+        loop {
+            // The pause is random, so that two nodes do not keep giving way to each other.
+            let pause = RandomState::new().hash_one(()) % EXIT_RETRY_MILLIS_MAX;
+            sleep(Duration::from_millis(pause)).await;
+            if self.try_exit().await.is_ok() {
+                return;
+            }
+        }
     }
 
     /// Tells the members that may get their own signal only after this node has exited.
     pub(crate) async fn announce_stop(&self) {
-        self.mark_stopping();
         let view = self.view();
         let Some(me) = view.topology.node(view.me) else { return };
         // Other shards count only voters, so a large cluster need not connect every pair of nodes.
@@ -105,13 +145,13 @@ async fn probe(shared: &Shared, node: &Node) -> MemberStatus {
         Ok(answer) if answer.node_id[..] == node.id.0 && answer.group_id[..] == topology.group().0 => {
             if answer.stopping {
                 shared.stop_notices.insert(topology, node.id);
-                MemberStatus::Stopping
+                if answer.exiting { MemberStatus::Exiting } else { MemberStatus::Stopping }
             } else {
                 shared.stop_notices.remove(node.id);
                 MemberStatus::Running
             }
         }
-        _ if shared.stop_notices.contains(node) => MemberStatus::Stopping,
+        _ if shared.stop_notices.contains(node) => MemberStatus::Exiting,
         Err(error) if !error.is_connection_refused() => MemberStatus::Silent,
         Ok(_) | Err(_) => MemberStatus::Exited,
     }

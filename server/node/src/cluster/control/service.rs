@@ -177,6 +177,7 @@ impl Cluster for Service {
             libraries_revision: view.topology.libraries().revision.0,
             changed: Some(view.topology.changed().0),
             stopping: self.shared.stop_notices.has_own(),
+            exiting: self.shared.stop_notices.is_exiting(),
         }))
     }
 

@@ -4,27 +4,39 @@
 //! address of an exited pod is as silent as that of a partitioned one.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use nuthatch_cluster::topology::{Node, ProcessId, Topology};
 use nuthatch_proto::ids::NodeId;
 use parking_lot::Mutex;
 
+/// How far this node is with stopping.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopState {
+    /// A node never returns to this: one whose final save fails must not hold up the others.
+    #[default]
+    Running,
+    Waiting,
+    Exiting,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct StopNotices {
-    own: AtomicBool,
+    own: Mutex<StopState>,
     /// Each sender's registered process at the time, so that a restart voids its notice.
     received: Mutex<HashMap<NodeId, ProcessId>>,
 }
 
 impl StopNotices {
-    /// This is never undone: a node whose final save fails must not hold up the others.
-    pub(crate) fn set_own(&self) {
-        self.own.store(true, Ordering::Relaxed);
+    pub(crate) fn set_own(&self, state: StopState) {
+        *self.own.lock() = state;
     }
 
     pub(crate) fn has_own(&self) -> bool {
-        self.own.load(Ordering::Relaxed)
+        *self.own.lock() != StopState::Running
+    }
+
+    pub(crate) fn is_exiting(&self) -> bool {
+        *self.own.lock() == StopState::Exiting
     }
 
     pub(crate) fn insert(&self, topology: &Topology, sender: NodeId) {
