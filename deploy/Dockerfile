@@ -37,8 +37,9 @@ WORKDIR /data
 
 # Starts as root, and is open to the network without a command. Users of the standard image rely on the opposite.
 FROM common AS dropin
-# Any `user:` can write a new volume. Unlike dash, bash execs the command of `sh -c`, so that SIGTERM reaches the server.
-RUN install -d -o redis -g redis -m 1777 /data \
+# Any `user:` can write a new volume, and replace another user's snapshot.
+# Unlike dash, bash execs the command of `sh -c`, so that SIGTERM reaches the server.
+RUN install -d -o redis -g redis -m 777 /data \
     && ln -sf bash /bin/sh
 VOLUME /data
 EXPOSE 6379

@@ -77,7 +77,7 @@ def check_messages():
         "auth.enabled": "unknown",
         "extraEnv": "not a list",
         "metrics.podMonitor.lables": "unknown",
-        "podSecurityContext.enabled": "unknown",
+        "podSecurityContext": "has the unknown field enabled",
         "replicaCount": "unknown",
         "serviceAccount": "not a map",
     }, notes
@@ -92,7 +92,9 @@ def check_old_values():
         return {kind: (item["metadata"]["name"], item.get("spec")) for kind, item in objects.items()}
 
     secure = "tls.secretName=a,tls.caConfigMap=b,auth.existingSecret=c,auth.previousSecret=d,requireZones=true"
-    for values in FOREIGN, f"{secure},proxyPort=6380,resources.requests.memory=1Gi,metrics=null":
+    unused = "securityContext.enabled=true,securityContext.fsGroup=1,resources.limits=null"
+    unused += ",metrics.enabled=false,metrics.podMonitor.enabled=true"
+    for values in FOREIGN, unused, f"{secure},proxyPort=6380,resources.requests.memory=1Gi,metrics=null":
         assert specs(values, CHART) == specs(values, OLD_CHART), values
 
 

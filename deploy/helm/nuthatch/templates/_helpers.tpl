@@ -32,7 +32,8 @@
 {{/* Kubernetes would default the request too, but only in the pods, and policy checkers read the StatefulSet. */}}
 {{- define "nuthatch.resources" -}}
 {{- $resources := .Values.resources | default dict | deepCopy -}}
-{{- with ($resources.limits).memory -}}
+{{- /* Without a limit, the request is the default limit. */ -}}
+{{- with ($resources.limits).memory | default (ternary "1536Mi" "" (kindIs "map" .Values.resources)) -}}
 {{- $_ := set $resources "requests" (merge ($resources.requests | default dict) (dict "memory" .)) -}}
 {{- end -}}
 {{- toYaml $resources -}}

@@ -73,12 +73,13 @@ The schema does not refuse those, because a file that has them worked with 0.1.4
   {{- else if or (kindIs "invalid" $default) (kindIs "invalid" $value) -}}
   {{- else if ne (kindOf $default) (kindOf $value) -}}
     {{- $_ := set $.ignored $path (print "not a " (kindOf $default | replace "slice" "list")) -}}
+  {{- else if and (eq $path "metrics") (hasKey $value "enabled") (not $value.enabled) -}}
+    {{- $_ := set $.ignored $path "enabled is false" -}}
   {{- else if and (kindIs "map" $default) $default -}}
     {{- include "nuthatch.readValues" (dict "given" $value "into" $default "path" (print $path ".") "ignored" $.ignored) -}}
   {{- else if and (has $path (list "podSecurityContext" "securityContext")) (hasKey $value "enabled") -}}
-    {{- /* Other charts have this field, and Kubernetes would refuse it. */ -}}
-    {{- $_ := set $.ignored (print $path ".enabled") "unknown" -}}
-    {{- $_ := set $.into $key (omit $value "enabled") -}}
+    {{- /* It was written for another chart, and Kubernetes may refuse its fields. */ -}}
+    {{- $_ := set $.ignored $path "has the unknown field enabled" -}}
   {{- else -}}
     {{- $_ := set $.into $key $value -}}
   {{- end -}}
