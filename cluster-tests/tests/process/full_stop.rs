@@ -135,7 +135,9 @@ fn copies_that_are_told_to_stop_together_do_not_count_on_each_other() {
         eventually("it exits or waits", || node.has_ended() || node.log().contains(DELAYED));
     }
     eventually("the shard serves", || {
-        nodes.iter().any(|node| node.try_run("GET key").is_ok_and(|value| value == "last"))
+        nodes
+            .iter()
+            .any(|node| node.try_command(&["GET", "key"]).is_ok_and(|reply| reply.as_text() == Some("last")))
     });
     witness.stop();
     nodes.iter_mut().for_each(await_exit);
