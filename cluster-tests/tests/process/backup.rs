@@ -48,7 +48,7 @@ fn rdb_files(directory: &Path) -> Vec<PathBuf> {
 fn set_large_values(server: &Server, count: u8) {
     let value = Vec::from_iter((0..137_500).flat_map(|word| splitmix::mix(word).to_le_bytes()));
     for key in 0..count {
-        let reply = server.connect().call(&[b"SET", &[key][..], &value]).expect("a reply");
+        let reply = server.connect().call(&[&b"SET"[..], &[key][..], &value]).expect("a reply");
         assert_eq!(reply.as_text(), Some("OK"));
     }
 }
