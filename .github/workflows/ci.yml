@@ -47,10 +47,26 @@ jobs:
       - if: matrix.mode == 'main'
         uses: actions/cache@v4
         with:
-          path: ~/.cache/nuthatch/passed
+          path: |
+            ~/.cache/nuthatch/passed
+            ~/.cache/nuthatch/deferred
           key: passed-${{ github.sha }}
           restore-keys: passed-
       - run: .ci/run ${{ matrix.mode }}
+
+  book:
+    name: manual
+    # The image has conda, which installs mdBook.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/manual.py
+      - uses: actions/upload-artifact@v4
+        with:
+          name: nuthatch-manual
+          path: target/book
+          if-no-files-found: error
 
   msrv:
     name: oldest compiler
