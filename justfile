@@ -25,6 +25,10 @@ docs:
     cargo run -p nuthatch-proto --example commands-md > docs/reference/COMMANDS.md
     NUTHATCH_UPDATE_DOCS=1 cargo test -p nuthatch-config options_md
 
+# The manual as a book with search, in target/book/index.html.
+book:
+    .ci/manual.py
+
 # The benches of parser, store and routing.
 bench *arguments:
     cargo bench -p nuthatch-benches --benches {{arguments}}
