@@ -682,7 +682,7 @@ pub const ALL: [Scenario; 59] = [
 pub const ELSEWHERE: [(u32, &str, &str); 1] = [(
     21,
     "packets that come twice or in another order",
-    "cargo test -p nuthatch-cluster-tests --test protocols",
+    "cargo test -p nuthatch-sim --test protocols",
 )];
 
 /// Every scenario: [`ALL`], then those for proxy ports, the single layout and a standby.

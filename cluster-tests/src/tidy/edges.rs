@@ -183,6 +183,12 @@ const ROOMS: &[Room] = &[
         why: "the harness knows a server only as a binary",
     },
     Room {
+        name: "nuthatch-sim",
+        ours: &["nuthatch-proto", "nuthatch-cluster"],
+        others: None,
+        why: "an edit to the node or the engine must not rebuild the simulations",
+    },
+    Room {
         name: "nuthatch-fuzz",
         ours: &[
             "nuthatch-client",
@@ -205,6 +211,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "nuthatch-cluster-tests",
         ours: &[
+            "nuthatch-sim",
             "nuthatch-tls",
             "nuthatch-proto",
             "nuthatch-engine",

@@ -19,7 +19,7 @@
 //!
 //! Invariants: an applied topology is that of the same log on every node; what was answered is never lost while a
 //! majority of disks lives; a proposal id is applied once; a read sees all that was answered before it; one change of
-//! members at a time. `cluster-tests/tests/protocols/metadata.rs` checks them under faults.
+//! members at a time. `cluster-tests/sim/tests/protocols/metadata.rs` checks them under faults.
 //!
 //! The library panics when its own invariants break (its `fatal!`). That is a bug or a lying disk, and going on would
 //! spread it: the driver aborts the process, and a restart begins from the disk. What a peer could do to that end,

@@ -18,7 +18,7 @@
 //!
 //! Invariants: at most one life commits in an epoch; every committed write is on every member of the in-sync set; a
 //! new primary was a member of it, by its life; epochs rise; a read that is served reflects all writes that were
-//! committed before it began. `cluster-tests/tests/protocols/replication.rs` checks them under faults, and that each rule counts.
+//! committed before it began. `cluster-tests/sim/tests/protocols/replication.rs` checks them under faults, and that each rule counts.
 //!
 //! Every list is bounded by the shard's members, and what no member could have sent is dropped.
 //!

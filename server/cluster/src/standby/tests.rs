@@ -1,4 +1,4 @@
-//! Fixtures and properties of the formats. `cluster-tests/src/standby_sim` tests the protocol.
+//! Fixtures and properties of the formats. `cluster-tests/sim/src/standby_sim` tests the protocol.
 
 use nuthatch_proto::framing;
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};

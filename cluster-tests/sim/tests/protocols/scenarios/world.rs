@@ -14,7 +14,7 @@ use nuthatch_cluster::topology::{
     StorageId, Topology, TopologyChange,
 };
 use nuthatch_cluster::views::{self, LocalView};
-use nuthatch_cluster_tests::transcript::Subject;
+use nuthatch_sim::transcript::Subject;
 use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -1,11 +1,11 @@
 //! Runs more seeds of a simulation than the tests do, and ends with the trace of the first one that breaks an invariant.
 //!
 //! ```text
-//! cargo run --release -p nuthatch-cluster-tests --bin simulate -- replication --seeds 10000
+//! cargo run --release -p nuthatch-sim --bin simulate -- replication --seeds 10000
 //! ```
 
 use clap::{Parser, ValueEnum};
-use nuthatch_cluster_tests::{handover_sim, shard_sim, sim};
+use nuthatch_sim::{handover_sim, shard_sim, sim};
 
 /// Runs the cluster's machines in a simulated world with faults.
 #[derive(Debug, Parser)]

@@ -1,8 +1,8 @@
 //! Forwarded requests under failovers and migrations, and the proof that each rule of receipts is needed.
 
-use nuthatch_cluster_tests::entry_sim::{FAILOVERS, MIGRATIONS, Mistake, Options, Report};
-use nuthatch_cluster_tests::shard_sim::disk::Fsync;
-use nuthatch_cluster_tests::sim::seeds::{Runs, say, variable};
+use nuthatch_sim::entry_sim::{FAILOVERS, MIGRATIONS, Mistake, Options, Report};
+use nuthatch_sim::shard_sim::disk::Fsync;
+use nuthatch_sim::sim::seeds::{Runs, say, variable};
 
 const SEEDS: u64 = 60;
 /// How many seeds a mistake has to be noticed in.

@@ -112,6 +112,6 @@ impl fmt::Display for Violation {
         writeln!(f, "seed {} at {} ms: {}", self.seed, self.at_ms, self.what)?;
         self.trace.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
         let Self { seed, test, .. } = self;
-        write!(f, "replay: NUTHATCH_SIM_SEED={seed} cargo test -p nuthatch-cluster-tests --test {test}")
+        write!(f, "replay: NUTHATCH_SIM_SEED={seed} cargo test -p nuthatch-sim --test {test}")
     }
 }

@@ -1,12 +1,12 @@
 //! The metadata group under faults: a few hundred seeds, those that once failed by name, and the proof that
 //! the simulator notices what it is there to notice.
 //!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test protocols metadata::` replays a seed with its trace;
+//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-sim --test protocols metadata::` replays a seed with its trace;
 //! `NUTHATCH_SIM_SEEDS=50000` runs more of them.
 
-use nuthatch_cluster_tests::sim::seeds::variable;
-use nuthatch_cluster_tests::sim::world::{Drill, Options, RUNS};
-use nuthatch_cluster_tests::sim::{Mutation, scale};
+use nuthatch_sim::sim::seeds::variable;
+use nuthatch_sim::sim::world::{Drill, Options, RUNS};
+use nuthatch_sim::sim::{Mutation, scale};
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;

@@ -1,12 +1,12 @@
 //! Slots that move between shards under faults: a few hundred seeds, and the proof that each rule counts.
 //!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test protocols handover::` replays a seed with its trace;
+//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-sim --test protocols handover::` replays a seed with its trace;
 //! `NUTHATCH_SIM_SEEDS=10000` runs more of them.
 
 use nuthatch_cluster::mutation::Mutation;
-use nuthatch_cluster_tests::handover_sim::Report;
-use nuthatch_cluster_tests::handover_sim::world::{Options, RUNS};
-use nuthatch_cluster_tests::sim::seeds::variable;
+use nuthatch_sim::handover_sim::Report;
+use nuthatch_sim::handover_sim::world::{Options, RUNS};
+use nuthatch_sim::sim::seeds::variable;
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;
@@ -39,8 +39,8 @@ fn every_rule_is_missed_when_it_is_taken_away() {
 
 /// Slots that are replicated to another cluster.
 mod standby {
-    use nuthatch_cluster_tests::sim::seeds::variable;
-    use nuthatch_cluster_tests::standby_sim::internal::{Mistake, Options, RUNS, Report, Scenario};
+    use nuthatch_sim::sim::seeds::variable;
+    use nuthatch_sim::standby_sim::internal::{Mistake, Options, RUNS, Report, Scenario};
 
     const SEEDS: u64 = 60;
 

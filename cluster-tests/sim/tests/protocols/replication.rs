@@ -1,13 +1,13 @@
 //! A shard under faults: a few hundred seeds, and the proof that each rule of the machines counts.
 //!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-cluster-tests --test protocols replication::` replays a seed with its trace;
+//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-sim --test protocols replication::` replays a seed with its trace;
 //! `NUTHATCH_SIM_SEEDS=10000` runs more of them.
 
 use nuthatch_cluster::mutation::Mutation;
-use nuthatch_cluster_tests::shard_sim::Report;
-use nuthatch_cluster_tests::shard_sim::disk::Fsync;
-use nuthatch_cluster_tests::shard_sim::world::{Direction, Naive, Options, RUNS};
-use nuthatch_cluster_tests::sim::seeds::{say, variable};
+use nuthatch_sim::shard_sim::Report;
+use nuthatch_sim::shard_sim::disk::Fsync;
+use nuthatch_sim::shard_sim::world::{Direction, Naive, Options, RUNS};
+use nuthatch_sim::sim::seeds::{say, variable};
 
 /// How many seeds a test run tries.
 const SEEDS: u64 = 300;

@@ -8,7 +8,7 @@ mod world;
 use std::path::Path;
 use std::{fs, io};
 
-use nuthatch_cluster_tests::transcript;
+use nuthatch_sim::transcript;
 
 #[test]
 fn every_transcript_holds() -> io::Result<()> {
