@@ -107,11 +107,11 @@ def source_problems() -> Iterator[str]:
     for page in set(files("docs/*.md")) - {target for target, _ in links(summary)} - {summary}:
         yield f"{page}: not in {summary}"
     source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files("server/*/src/*.rs", "proto/src/*.rs")))
-    page = ROOT / "docs/guides/TROUBLESHOOTING.md"
-    for cell in re.findall(r"(?m)^\| (`.*?) \|", page.read_text()):
-        for message in re.findall(r"`(.*?)`", cell):
-            if not re.search(".*".join(re.escape(part.strip()) for part in message.split("...")), source):
-                yield f"{page}: no such message in the source: {message}"
+    for page in (DOCS / "reference/ERRORS.md", DOCS / "guides/TROUBLESHOOTING.md"):
+        for cell in re.findall(r"(?m)^\| (`.*?) \|", page.read_text()):
+            for message in re.findall(r"`(.*?)`", cell):
+                if not re.search(".*".join(re.escape(part.strip()) for part in message.split("...")), source):
+                    yield f"{page}: no such message in the source: {message}"
 
 
 sys.exit("\n".join([*source_problems(), *book_problems()]) or 0)

@@ -85,7 +85,7 @@ affinity: {}
 priorityClassName: ""
 
 # Objects are called RELEASE-NAME, where NAME is nameOverride, the chart's alias or nuthatch. fullnameOverride replaces all of that.
-# Choose both at the first install; see docs/guides/KUBERNETES.md.
+# Choose both at the first install; see docs/reference/CHART.md.
 nameOverride: ""
 fullnameOverride: ""
 # For the pods and all other objects but the volume claims, whose template Kubernetes cannot change.
