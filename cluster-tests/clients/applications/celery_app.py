@@ -6,7 +6,7 @@ from pathlib import Path
 import jobs
 from celery import Celery
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/guides/CONNECTING.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs/reference/CLIENT_SETTINGS.md"
 
 
 def add_transport_of_guide(app: Celery) -> None:
