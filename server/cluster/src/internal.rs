@@ -1,8 +1,10 @@
 //! What only Nuthatch's own crates use. It may change in any release.
 
+mod known_error;
 pub mod standby;
 mod topology;
 
+pub use self::known_error::KnownError;
 pub use crate::intent::reconcile::{Step, next_steps};
 pub use crate::intent::request::Plan;
 pub use crate::placement::replicas::assign_replicas;

@@ -9,6 +9,8 @@ use std::fmt;
 use std::time::Duration;
 
 use nuthatch_client::Frame;
+use nuthatch_cluster::internal::KnownError;
+use nuthatch_cluster::topology::Rejected;
 use serde::Serialize;
 
 use crate::Error;
@@ -200,13 +202,12 @@ async fn request(
     };
     arguments.wait.until_done("Asking", 0, submit).await?;
     session.avoid(leaving);
+    let is_outsider =
+        |error| matches!(error, KnownError::Rejected(Rejected::UnknownNode(_)) | KnownError::OtherGroup);
     let watch = async || match send(&["STATUS"]).await {
         Ok(reply) => parse_drain(reply.as_text().unwrap_or_default()).ok_or(Error::Reply("CLUSTER NODE")),
         // Another command may have removed the node that is being asked.
-        Err(error)
-            if (error.says("ERR Unknown node") || error.says("ERR This node has"))
-                && session.drop_contact() =>
-        {
+        Err(error) if error.known().is_some_and(is_outsider) && session.drop_contact() => {
             Ok(Some(Pending { slots: 0, reason: error.to_string() }))
         }
         Err(error) => Err(error),

@@ -1,6 +1,7 @@
 //! Why a subcommand failed.
 
 use nuthatch_client::{Effect, ErrorKind};
+use nuthatch_cluster::internal::KnownError;
 
 use crate::output::Exit;
 
@@ -55,7 +56,12 @@ impl Error {
         if matches!(self, Self::Stalled { .. }) { Exit::Stalled } else { Exit::Failure }
     }
 
-    /// Whether it is an error reply that contains this text.
+    pub(crate) fn known(&self) -> Option<KnownError> {
+        let Self::Command(error) = self else { return None };
+        if let ErrorKind::Server(reply) = error.kind() { KnownError::parse(reply) } else { None }
+    }
+
+    /// Whether it is an error reply that contains this text of Redis. For our own texts, see [`Self::known`].
     pub(crate) fn says(&self, text: &str) -> bool {
         let Self::Command(error) = self else { return false };
         matches!(error.kind(), ErrorKind::Server(reply) if reply.contains(text))

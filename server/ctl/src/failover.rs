@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::fmt;
 
+use nuthatch_cluster::internal::KnownError;
 use serde::Serialize;
 
 use crate::Error;
@@ -56,7 +57,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
             session.changes.command_at(&replica.address, &command[..2 + usize::from(arguments.force)]).await;
         match reply.map_err(Error::from) {
             // It is the primary, perhaps by another command since the survey.
-            Err(error) if error.says("You should send CLUSTER FAILOVER to a replica") => {}
+            Err(error) if error.known() == Some(KnownError::AlreadyPrimary) => {}
             reply => _ = reply?,
         }
     }

@@ -67,7 +67,7 @@ pub(crate) struct Session {
 
 impl Target {
     pub(crate) async fn connect(&self) -> Result<Session, Error> {
-        self.open(&self.address, self.login.builder(&self.address)?).await
+        self.open(&self.address, self.login.builder(&self.address)?, "").await
     }
 
     /// Connects to another cluster with the same TLS flags.
@@ -79,20 +79,16 @@ impl Target {
         if let Some(password) = &login.peer_password {
             builder = builder.password(password);
         }
-        let mut session = self.open(address, builder).await;
-        if let Err(Error::Connect { reason, .. }) = &mut session
-            && reason.contains("password")
-        {
-            reason.push_str(" (for a different login there, pass --peer-user and --peer-password)");
-        }
-        session
+        let hint = " (for a different login there, pass --peer-user and --peer-password)";
+        self.open(address, builder, hint).await
     }
 
-    async fn open(&self, address: &str, builder: Builder) -> Result<Session, Error> {
+    async fn open(&self, address: &str, builder: Builder, login_hint: &str) -> Result<Session, Error> {
         let builder = builder.direct().connect_timeout(READ_TIMEOUT);
         let connect = async |timeout| {
             let connected = builder.clone().deadline(timeout).stall_timeout(timeout).connect().await;
-            connected.map_err(|error| Error::Connect { address: address.to_owned(), reason: reason(&error) })
+            let address = address.to_owned();
+            connected.map_err(|error| Error::Connect { address, reason: reason(&error, login_hint) })
         };
         Ok(Session {
             reads: connect(READ_TIMEOUT).await?,
@@ -104,14 +100,18 @@ impl Target {
     }
 }
 
-fn reason(error: &nuthatch_client::Error) -> String {
+fn reason(error: &nuthatch_client::Error, login_hint: &str) -> String {
     if let ErrorKind::NoCluster(cause) = error.kind() {
         return cause.clone();
     }
-    if matches!(error.kind(), ErrorKind::Handshake(text) if text.starts_with("NOAUTH")) {
-        return "the node requires a password; set REDISCLI_AUTH or pass --password".to_owned();
+    let code = if let ErrorKind::Handshake(text) = error.kind() { text.split(' ').next() } else { None };
+    match code {
+        Some("NOAUTH") => {
+            format!("the node requires a password; set REDISCLI_AUTH or pass --password{login_hint}")
+        }
+        Some("WRONGPASS" | "DENIED") => format!("{}{login_hint}", error.kind()),
+        _ => error.kind().to_string(),
     }
-    error.kind().to_string()
 }
 
 impl Session {

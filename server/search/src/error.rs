@@ -42,6 +42,15 @@ pub enum Error {
     AliasExists,
 }
 
+impl Error {
+    /// Reads another node's error reply, if it is one that the caller acts on.
+    #[doc(hidden)]
+    pub fn from_reply(reply: &[u8]) -> Option<Self> {
+        let text = reply.strip_prefix(b"-")?;
+        Some(Self::UnknownCursor).filter(|known| text.starts_with(known.to_string().as_bytes()))
+    }
+}
+
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 pub(crate) fn invalid<T>(cause: impl Into<String>) -> Result<T> {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use indicatif::HumanBytes;
+use nuthatch_cluster::internal::KnownError;
 use nuthatch_cluster::standby::pair::Role;
 use serde::Serialize;
 
@@ -90,6 +91,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
 fn state(sides: &[&Side], standby: Option<&Side>) -> (&'static str, Exit, &'static str) {
     use Exit::{Critical, Success, Warning};
     let (own, count) = (sides[0].pair, |role| sides.iter().filter(|side| side.pair.role == role).count());
+    let is_full = |node: &Status| node.error().and_then(KnownError::parse) == Some(KnownError::StandbyFull);
     match standby {
         _ if own.role == Role::None => ("unpaired", Success, ""),
         _ if sides.iter().any(|side| side.pair.id != own.id) => {
@@ -121,13 +123,11 @@ fn state(sides: &[&Side], standby: Option<&Side>) -> (&'static str, Exit, &'stat
         Some(side) if side.primaries().any(|node| node.number("links_down") > 0) => {
             ("disconnected", Warning, "")
         }
-        Some(side) if side.primaries().filter_map(Status::error).any(|error| error.starts_with("paused")) => {
-            (
-                "lagging",
-                Warning,
-                "Some slots do not follow, because the standby is full. Raise its memory-limit or maxmemory.",
-            )
-        }
+        Some(side) if side.primaries().any(is_full) => (
+            "lagging",
+            Warning,
+            "Some slots do not follow, because the standby is full. Raise its memory-limit or maxmemory.",
+        ),
         Some(side) if side.count("incomplete") > 0 => ("copying", Warning, ""),
         Some(_) | None => match standby.and_then(Side::lag_ms).map(seconds) {
             Some(lag) if lag > LAG_WARNING_SECONDS => ("lagging", Warning, ""),

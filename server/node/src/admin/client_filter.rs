@@ -16,6 +16,8 @@ use crate::clients::channel_state::ChannelState;
 /// The letters that FLAGS accepts: those of Valkey, including some that no client has here.
 const FLAG_LETTERS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";
 
+const INVALID_ID: &str = "ERR Invalid client ID";
+
 enum Test {
     Forwarded,
     Ids(Vec<u64>),
@@ -43,7 +45,7 @@ impl Filter {
     pub(super) fn of_kill(call: &Call<'_>) -> Result<Self, String> {
         match call.args.len() {
             3 => Ok(Self(vec![(Test::Addr(text(call.args.at(2))), true)])),
-            _ => Self::parse(call, true),
+            _ => Self::parse(call, true, SYNTAX_ERROR),
         }
     }
 
@@ -54,19 +56,18 @@ impl Filter {
             return Ok(Self(vec![(Test::Ids(ids), true)]));
         }
         let first_id = call.args.get(3).filter(|_| call.args.at(2).eq_ignore_ascii_case(b"ID"));
-        Self::parse(call, false).map_err(|error| match first_id {
-            Some(id) if error == SYNTAX_ERROR || parse_integer(id).is_none() => {
-                "ERR Invalid client ID".to_owned()
-            }
-            Some(_) | None => error,
-        })
+        match first_id.map(parse_integer) {
+            Some(None) => Err(INVALID_ID.to_owned()),
+            Some(Some(_)) => Self::parse(call, false, INVALID_ID),
+            None => Self::parse(call, false, SYNTAX_ERROR),
+        }
     }
 
     /// Parses the options of the request. `skip_caller` is the default of SKIPME.
-    fn parse(call: &Call<'_>, mut skip_caller: bool) -> Result<Self, String> {
+    fn parse(call: &Call<'_>, mut skip_caller: bool, syntax_error: &str) -> Result<Self, String> {
         let (mut tests, mut rest) = (Vec::new(), call.args.skip(2));
         while let Some(option) = rest.get(0) {
-            let (option, value) = (option.to_ascii_uppercase(), rest.get(1).ok_or(SYNTAX_ERROR)?);
+            let (option, value) = (option.to_ascii_uppercase(), rest.get(1).ok_or(syntax_error)?);
             let (name, wanted) =
                 option.strip_prefix(b"NOT-").map_or((&option[..], true), |name| (name, false));
             let mut values = 1;
@@ -80,7 +81,7 @@ impl Filter {
                     values = ids.len();
                     tests.push((Test::Ids(ids), wanted));
                 }
-                _ => tests.push((Test::parse(call, name, value)?, wanted)),
+                _ => tests.push((Test::parse(call, name, value, syntax_error)?, wanted)),
             }
             rest = rest.skip(1 + values);
         }
@@ -143,7 +144,7 @@ fn seconds(name: &str, value: &[u8]) -> Result<u64, String> {
 }
 
 impl Test {
-    fn parse(call: &Call<'_>, name: &[u8], value: &[u8]) -> Result<Self, String> {
+    fn parse(call: &Call<'_>, name: &[u8], value: &[u8], syntax_error: &str) -> Result<Self, String> {
         let given = text(value);
         Ok(match name {
             b"ADDR" => Self::Addr(given),
@@ -167,7 +168,7 @@ impl Test {
                 let db = usize::try_from(db).ok().filter(|&db| db <= last);
                 Self::Db(db.ok_or_else(|| format!("ERR DB number should be between 0 and {last}"))?)
             }
-            _ => return Err(SYNTAX_ERROR.to_owned()),
+            _ => return Err(syntax_error.to_owned()),
         })
     }
 

@@ -8,8 +8,7 @@ pub(crate) mod follow;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::intent::CONFLICT;
-use nuthatch_cluster::internal::{Property, ScriptRecords, TopologyChange, property};
+use nuthatch_cluster::internal::{KnownError, Property, ScriptRecords, TopologyChange, property};
 use nuthatch_cluster::topology::Topology;
 use nuthatch_config::Config;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
@@ -19,7 +18,6 @@ use super::acl::edit;
 use super::text;
 use crate::clients::users::Definition;
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 
 /// How often a change is proposed before the client is told of the conflict.
@@ -105,7 +103,7 @@ impl<'a> Changes<'a> {
                 outcome.map_err(not_stored)?;
             }
             match cluster.commit(changes).await {
-                Err(ProposeError::Rejected(reason)) if reason == CONFLICT => {}
+                Err(error) if error.known() == Some(KnownError::IntentChanged) => {}
                 outcome => return outcome.map(|_| true).map_err(not_stored),
             }
         }

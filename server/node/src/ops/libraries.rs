@@ -121,7 +121,6 @@ pub(crate) async fn propose(
     edit: &Edit,
     conflicts: Conflicts,
 ) -> Result<(), EditError> {
-    let conflict = Rejected::LibrariesChanged.to_string();
     for _ in 0..ATTEMPTS_MAX {
         let topology = cluster.topology();
         // If this finds newer libraries than those of `topology`, the proposal is rejected.
@@ -139,7 +138,7 @@ pub(crate) async fn propose(
             return Err(EditError::Rejected(rejected));
         }
         match cluster.commit(vec![change]).await {
-            Err(ProposeError::Rejected(reason)) if reason == conflict => continue,
+            Err(error) if error.is(Rejected::LibrariesChanged) => continue,
             outcome => outcome?,
         };
         refresh(node);
@@ -149,7 +148,7 @@ pub(crate) async fn propose(
         }
         return if is_repeat { Ok(()) } else { next.map(drop) };
     }
-    Err(ProposeError::Rejected(conflict).into())
+    Err(ProposeError::Rejected(Rejected::LibrariesChanged.to_string()).into())
 }
 
 /// Catches up with the topology, on a cluster node.

@@ -8,6 +8,7 @@
 //! than [`MESSAGE_MAX`] is an error.
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -147,7 +148,7 @@ impl CallError {
 
     /// Whether the peer's machine says that no process listens there.
     pub(crate) fn is_connection_refused(&self) -> bool {
-        self.cause() == io::ErrorKind::ConnectionRefused.to_string()
+        matches!(self, Self::Status { status, .. } if system_error(status) == Some(io::ErrorKind::ConnectionRefused))
     }
 
     /// Whether the peer's password or protected mode keeps this node out.
@@ -162,15 +163,20 @@ impl CallError {
 }
 
 /// The innermost cause is the one worth reading ("connection refused"); tonic's own text is "transport error".
+fn root_cause(status: &Status) -> Option<&(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source()).last()
+}
+
+fn system_error(status: &Status) -> Option<io::ErrorKind> {
+    let error: &io::Error = root_cause(status)?.downcast_ref()?;
+    error.raw_os_error().map(|_| error.kind())
+}
+
 fn reason(status: &Status) -> String {
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
-    let mut innermost = None;
-    while let Some(error) = cause {
-        let system = error.downcast_ref::<std::io::Error>().filter(|error| error.raw_os_error().is_some());
-        innermost = Some(system.map_or_else(|| error.to_string(), |error| error.kind().to_string()));
-        cause = error.source();
+    match system_error(status) {
+        Some(kind) => kind.to_string(),
+        None => root_cause(status).map_or_else(|| status.message().to_owned(), ToString::to_string),
     }
-    innermost.unwrap_or_else(|| status.message().to_owned())
 }
 
 fn endpoint(address: &PeerAddress) -> Result<Endpoint, CallError> {
@@ -351,7 +357,7 @@ mod tests {
         let error = call.await.unwrap_err();
         assert_eq!(error.to_string(), format!("{address}: connection refused"));
         assert_eq!(error.cause(), "connection refused");
-        assert!(!error.is_unauthenticated());
+        assert!(error.is_connection_refused() && !error.is_unauthenticated());
     }
 
     #[tokio::test]

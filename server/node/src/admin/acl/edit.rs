@@ -19,7 +19,6 @@ use crate::admin::{Call, Deferral, Flow, NO_CLUSTER, config, text};
 use crate::clients::Client;
 use crate::clients::users::{Definition, Edits, Table};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 
 /// How often an edit is proposed before the client is told of the conflict.
@@ -114,7 +113,6 @@ impl<'a> Edit<'a> {
 
     async fn propose(&mut self, node: &Node, definitions: &[Definition]) -> Result<(), String> {
         let cluster = node.cluster.as_ref().ok_or(NO_CLUSTER)?;
-        let conflict = Rejected::UserChanged.to_string();
         for _ in 0..ATTEMPTS_MAX {
             let updates = node.users.updates(|table| self.plan(node, table, definitions))?;
             let change = TopologyChange::SetUsers { updates };
@@ -125,11 +123,11 @@ impl<'a> Edit<'a> {
                 return Err(rejected.to_string());
             }
             match cluster.commit(vec![change]).await {
-                Err(ProposeError::Rejected(reason)) if reason == conflict => {}
+                Err(error) if error.is(Rejected::UserChanged) => {}
                 outcome => return outcome.map(drop).map_err(|error| error.to_string()),
             }
         }
-        Err(conflict)
+        Err(Rejected::UserChanged.to_string())
     }
 }
 

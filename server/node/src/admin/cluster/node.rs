@@ -3,8 +3,8 @@
 //! `nuthatch_cluster::intent` plans a request, and the metadata leader carries it out. This file adds the checks that
 //! need a running node. All checks come before the one proposal, so a refused command changes nothing.
 
-use nuthatch_cluster::intent::{CONFLICT, Request};
-use nuthatch_cluster::internal::{Plan, Property, property};
+use nuthatch_cluster::intent::Request;
+use nuthatch_cluster::internal::{KnownError, Plan, Property, property};
 use nuthatch_cluster::topology::{MAX_NODES, Shard, Topology};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
@@ -94,10 +94,10 @@ async fn submit(call: &Call<'_>, request: &Request) -> Result<Option<String>, Re
         if changes.is_empty() {
             break;
         }
-        match call.handle.commit(changes).await.map_err(|error| error.to_string()) {
+        match call.handle.commit(changes).await {
             Ok(_) => break,
-            Err(error) if error == CONFLICT && retry < RETRIES => {}
-            Err(error) => return Err(error),
+            Err(error) if error.known() == Some(KnownError::IntentChanged) && retry < RETRIES => {}
+            Err(error) => return Err(error.to_string()),
         }
     }
     // The leader would fail it over too, but later, and not if it runs an older release.

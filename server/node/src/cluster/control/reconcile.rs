@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nuthatch_cluster::intent;
-use nuthatch_cluster::internal::Step;
+use nuthatch_cluster::internal::{KnownError, Step};
 use nuthatch_cluster::topology::{Grant, Topology};
 use nuthatch_proto::ids::NodeId;
 use tokio::time::sleep;
@@ -25,14 +25,9 @@ impl MetadataHandle {
             sleep(INTERVAL).await;
             let view = self.view();
             for step in placement::removal_steps(&self.shared, &view).into_iter().filter(|_| acts(&view)) {
-                match self.take_step(&view.topology, &step).await {
-                    Ok(()) => break,
-                    Err(error) if error == intent::CONFLICT => break,
-                    Err(error) => {
-                        tracing::warn!(node = %step.node, %error, "Cannot drain or remove a node yet; retrying");
-                        sleep(RETRY).await;
-                    }
-                }
+                let Err(error) = self.take_step(&view.topology, &step).await else { break };
+                tracing::warn!(node = %step.node, %error, "Cannot drain or remove a node yet; retrying");
+                sleep(RETRY).await;
             }
         }
     }
@@ -44,7 +39,11 @@ impl MetadataHandle {
         if step.needs_successor {
             self.successor(topology, step.node).await?;
         }
-        self.commit(step.changes.clone()).await.map(drop).map_err(|error| error.to_string())
+        match self.commit(step.changes.clone()).await {
+            // The next round plans again.
+            Err(error) if error.known() == Some(KnownError::IntentChanged) => Ok(()),
+            outcome => outcome.map(drop).map_err(|error| error.to_string()),
+        }
     }
 
     /// Fails a member over, if it is a primary that is drained or being removed.

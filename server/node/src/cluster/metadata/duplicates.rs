@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{Proposal, TopologyChange};
+use nuthatch_cluster::internal::{KnownError, Proposal, TopologyChange};
 use nuthatch_cluster::topology::{CopyReport, Node, ProcessId, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
@@ -27,20 +27,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The grace period of a process whose replacement loses no data. Otherwise it is `cluster-node-timeout`.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// How a refusal begins. Nodes recognise it by this text, so it must not change.
-const REFUSAL: &str = "ERR Duplicate node ID: ";
-
 /// The error for a copy of the node that runs at `original`.
-pub(super) fn refusal(original: &PeerAddress) -> String {
-    format!(
-        "{REFUSAL}a node with the same ID runs at {original}, so metadata.redb was copied. To add a node, start it with \
+pub(super) fn refusal(original: &PeerAddress) -> KnownError {
+    KnownError::DuplicateNode(format!(
+        "a node with the same ID runs at {original}, so metadata.redb was copied. To add a node, start it with \
          an empty directory. To move one, stop the original first"
-    )
+    ))
 }
 
 /// Ends the process if `error` is a [`refusal`]. It has served nothing, so there is nothing to save.
-pub(super) fn exit_if_duplicate(error: &str) {
-    if let Some(reason) = error.strip_prefix(REFUSAL) {
+pub(super) fn exit_if_duplicate(error: Option<KnownError>) {
+    if let Some(KnownError::DuplicateNode(reason)) = error {
         tracing::error!(reason, "Exiting: duplicate node ID");
         std::process::exit(1);
     }
@@ -61,7 +58,7 @@ pub(crate) async fn check_at_startup(shared: Arc<Shared>) {
     let now = shared.view();
     let is_accepted = now.is_registered() && !now.leads;
     if !is_accepted && answer.is_ok_and(|answer| is_duplicate(&answer, view.me, view.process)) {
-        exit_if_duplicate(&refusal(&address));
+        exit_if_duplicate(Some(refusal(&address)));
     }
 }
 
@@ -100,14 +97,16 @@ impl Shared {
         };
         let address = PeerAddress::from(&node.address);
         if node.process == view.process {
-            return Ok(Some(refusal(&address)));
+            return Ok(Some(refusal(&address).to_string()));
         }
         // A copy of a cluster of one is a cluster of its own.
         if view.is_alone() {
             return Ok(None);
         }
         match timeout(PROBE_TIMEOUT, self.probe_member(&address)).await {
-            Ok(Ok(answer)) => return Ok(is_duplicate(&answer, id, process).then(|| refusal(&address))),
+            Ok(Ok(answer)) => {
+                return Ok(is_duplicate(&answer, id, process).then(|| refusal(&address).to_string()));
+            }
             Ok(Err(error)) if error.is_connection_refused() => return Ok(None),
             Ok(Err(_)) | Err(_) => {}
         }

@@ -141,7 +141,7 @@ impl Shared {
             return Ok(Err(MeetError::Joining));
         }
         if duplicates::is_duplicate(&probe, view.me, view.process) {
-            return Err(JoinError::Refused(duplicates::refusal(target)));
+            return Err(JoinError::Refused(duplicates::refusal(target).to_string()));
         }
         if probe.node_id[..] == view.me.0 || probe.group_id[..] == view.topology.group().0 {
             self.confirm_address(target, &probe);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::internal::{Proposal, TopologyChange};
+use nuthatch_cluster::internal::{KnownError, Proposal, TopologyChange};
 use nuthatch_cluster::topology::{GroupId, Node, Outcome, ProposalId, Rejected, Role};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{ProposeRequest, propose_response};
@@ -56,7 +56,7 @@ pub enum ProposeError {
     #[error("CLUSTERDOWN {0}. The change may still be applied later")]
     NoMajority(NoMajority),
     /// The node became a member of another group, or left this one, before the change was known to be committed.
-    #[error("ERR This node has joined or left a cluster in the meantime; the change may not have been made")]
+    #[error("{}", KnownError::OtherGroup)]
     OtherGroup,
     /// Too many changes wait to be proposed here.
     #[error("ERR Too many cluster changes are pending at this node. Nothing was changed: try again")]
@@ -80,6 +80,17 @@ pub enum ProposeError {
          repeat CLUSTER FORGET"
     )]
     VoteNeeded,
+}
+
+impl ProposeError {
+    /// The typed form of a rejection. This enum is released, so it can hold only the text.
+    pub(crate) fn known(&self) -> Option<KnownError> {
+        if let Self::Rejected(text) = self { KnownError::parse(text) } else { None }
+    }
+
+    pub(crate) fn is(&self, rejected: Rejected) -> bool {
+        self.known() == Some(KnownError::Rejected(rejected))
+    }
 }
 
 /// Why a slot was not given away. `Display` is the error for the client, its code first.
@@ -216,9 +227,7 @@ impl Shared {
         match self.propose_and_leave(vec![TopologyChange::Leave { node: view.me }]).await {
             // It was forgotten in the meantime.
             Err(ProposeError::OtherGroup) => Ok(view.topology.applied()),
-            Err(ProposeError::Rejected(text)) if text == Rejected::UnknownNode(view.me).to_string() => {
-                Ok(view.topology.applied())
-            }
+            Err(error) if error.is(Rejected::UnknownNode(view.me)) => Ok(view.topology.applied()),
             left => left,
         }
     }

@@ -43,13 +43,11 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
         let changes = word_beforehand(&shared, &view).into_iter().chain([register]).collect();
         match shared.propose(changes).await {
             Ok(_) | Err(ProposeError::OtherGroup) => {}
-            Err(ProposeError::Rejected(text)) if text == Rejected::UnknownNode(node).to_string() => {
-                begin_anew(&shared, group).await;
-            }
+            Err(error) if error.is(Rejected::UnknownNode(node)) => begin_anew(&shared, group).await,
             // An earlier attempt was committed while the leader probed the former process for this one.
             Err(_) if shared.view().is_registered() => {}
             Err(error) => {
-                exit_if_duplicate(&error.to_string());
+                exit_if_duplicate(error.known());
                 tracing::warn!(%error, "Cannot register with the cluster yet; retrying");
                 sleep(shared.retry_delay(&mut backoff)).await;
             }

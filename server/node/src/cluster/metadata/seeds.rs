@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::internal::{KnownError, TopologyChange};
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::Layout;
@@ -154,7 +154,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                         }
                     }
                     Err(error) => {
-                        duplicates::exit_if_duplicate(&error.to_string());
+                        duplicates::exit_if_duplicate(KnownError::parse(&error.to_string()));
                         tracing::warn!(via = %target, error = %error.sentence(), "Cannot join the cluster");
                         shared.founding.set_error(Some(format!("seed {target}: {}", error.sentence())));
                     }
@@ -181,7 +181,7 @@ fn check_for_copy(view: &View, answers: &[(PeerAddress, ProbeResponse)], logged:
     let is_twin = |answer| view.is_alone() && duplicates::is_duplicate(answer, view.me, view.process);
     for (seed, answer) in answers.iter().filter(|(_, answer)| is_twin(answer)) {
         if answer.known_nodes > 1 {
-            duplicates::exit_if_duplicate(&duplicates::refusal(seed));
+            duplicates::exit_if_duplicate(Some(duplicates::refusal(seed)));
         } else if !std::mem::replace(logged, true) {
             tracing::warn!(%seed, "A seed has this node's ID, so metadata.redb was copied. Start one of the two without it");
         }

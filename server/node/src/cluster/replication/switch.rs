@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{Property, TopologyChange, property};
+use nuthatch_cluster::internal::{KnownError, Property, TopologyChange, property};
 use nuthatch_cluster::replication::{HandoverBlocker, Input};
 use nuthatch_cluster::topology::{ClusterVersion, Grant, Node, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
@@ -55,7 +55,7 @@ const BUSY_WITHIN: Duration = Duration::from_secs(8);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SwitchError {
     /// It is the primary.
-    #[error("ERR You should send CLUSTER FAILOVER to a replica")]
+    #[error("{}", KnownError::AlreadyPrimary)]
     Primary,
     /// Without the primary's help it takes another word.
     #[error("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")]

@@ -191,20 +191,19 @@ impl Links {
         request: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), String> {
-        let unknown = Error::UnknownCursor.to_string();
         let mut host = Entry::new(Rc::clone(self), Arc::clone(&session.client)).await;
         for holder in cursor_holders(&self.thread.node, id) {
             let mut channel = Channel::for_queries(&mut host, holder);
             channel.send(&login(session), 0);
             let answer = query::ask(&mut channel, &mut host, request, 1).await;
-            if let Some(answer) = answer
-                .filter(|answer| answer.get(1..).is_some_and(|text| !text.starts_with(unknown.as_bytes())))
+            if let Some(answer) = answer.filter(|answer| !answer.is_empty())
+                && Error::from_reply(&answer) != Some(Error::UnknownCursor)
             {
                 reply.raw(&answer);
                 return Ok(());
             }
         }
-        Err(unknown)
+        Err(Error::UnknownCursor.to_string())
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::internal::standby::LimitedReceiver;
-use nuthatch_cluster::internal::{Property, Seeds, Window};
+use nuthatch_cluster::internal::{KnownError, Property, Seeds, Window};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::{Batch, Body, Map, Request, SEEDS_MAX};
 use nuthatch_cluster::standby::pair::Pair;
@@ -46,7 +46,6 @@ const SILENCE_MS: u64 = 1_000;
 const WINDOW_MIN: u64 = 2 * 1024 * 1024;
 const REQUESTS_MAX: usize = 32;
 const LOOKUPS_MAX: usize = 4;
-const FULL: &str = "paused: some slots do not fit in this node's memory-limit or maxmemory";
 
 /// A source, the number of the link to it, and what has arrived there.
 type Event = (u64, u64, link::Received);
@@ -303,7 +302,7 @@ impl Follower {
         if down > 0 {
             self.look_up(view, now);
         } else if self.receiver.has_paused() {
-            self.note_error(FULL.to_owned());
+            self.note_error(KnownError::StandbyFull.to_string());
         } else if !self.receiver.is_waiting() && self.error.take().is_some() {
             tracing::info!("Following the active cluster");
         }

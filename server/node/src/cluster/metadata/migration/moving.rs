@@ -90,10 +90,10 @@ impl Shared {
     /// Has slots begin to move. While there are too many migrations it waits.
     pub(crate) async fn begin_moves(&self, changes: Vec<TopologyChange>) -> Result<(), ProposeError> {
         let begun = Instant::now();
-        let full = ProposeError::Rejected(Rejected::TooManyMigrations(MAX_MIGRATIONS).to_string());
+        let full = Rejected::TooManyMigrations(MAX_MIGRATIONS);
         loop {
             match self.propose(changes.clone()).await {
-                Err(error) if error == full && begun.elapsed() < ROOM_WITHIN => sleep(PAUSE).await,
+                Err(error) if error.is(full.clone()) && begun.elapsed() < ROOM_WITHIN => sleep(PAUSE).await,
                 begun => return begun.map(|_| ()),
             }
         }
