@@ -111,7 +111,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::AclSave => acl::save(&call, reply),
         C::AclSetUser => return edit::run(edit::Command::SetUser, &call, reply),
         C::AclUsers => acl::users(&call, reply),
-        C::AclWhoAmI => reply.bulk(call.session.user_name().as_bytes()),
+        C::AclWhoAmI => reply.bulk(call.session.auth.user_name().as_bytes()),
 
         C::Subscribe => pubsub::subscribe(Kind::Channel, call, reply),
         C::PSubscribe => pubsub::subscribe(Kind::Pattern, call, reply),

@@ -41,7 +41,7 @@ pub(crate) fn command(
     let name = full_name(spec);
     let words = abridged(args, |index| is_redacted(spec, args, index, outcome));
     let words = words.iter().skip(name.split('|').count()).map(|word| text(word)).collect();
-    write(node, session, session.user_name(), outcome, name, words);
+    write(node, session, session.auth.user_name(), outcome, name, words);
 }
 
 fn is_administrative(spec: &CommandSpec) -> bool {
@@ -98,7 +98,7 @@ pub(crate) fn denial(
         Some(Denial::Key(_) | Denial::SortPattern(_)) => Reason::Key,
         Some(Denial::Channel(_)) => Reason::Channel,
     };
-    let (user, object) = (session.user_name(), denied_object(denial, spec, args));
+    let (user, object) = (session.auth.user_name(), denied_object(denial, spec, args));
     let shown = if reason == Reason::Command { Vec::new() } else { vec![object.clone()] };
     write(node, session, user, Outcome::Denied, full_name(spec), shown);
     // The log shows the client's line with the request that it has sent.
@@ -130,7 +130,7 @@ pub(super) fn auth_failure(node: &Node, session: &Session, user: &[u8]) {
 fn context(session: &Session, sender: Sender) -> &'static str {
     match sender {
         Sender::Script => "lua",
-        Sender::Client if session.queue.is_some() || session.executing => "multi",
+        Sender::Client if session.multi.queue.is_some() || session.executing => "multi",
         Sender::Client => "toplevel",
     }
 }

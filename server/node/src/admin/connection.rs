@@ -83,7 +83,7 @@ pub(super) fn hello(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     {
         return reply.error(&error.to_string());
     }
-    if !call.session.authenticated() && !sentinel::waives_login(call.node, call.session) {
+    if !call.session.auth.authenticated() && !sentinel::waives_login(call.node, call.session) {
         return reply.error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the \

@@ -69,12 +69,12 @@ pub(crate) fn is_held(
     {
         return true;
     }
-    let outlasts = session.search.as_ref().is_some_and(|search| search.outlasts_migrations());
+    let outlasts = session.wait.search().is_some_and(|search| search.outlasts_migrations());
     if concern == Concern::Other || outlasts || !pause.has_paused_slots() {
         return false;
     }
     let queued =
-        session.queue.iter().filter(|_| spec.handler == Handler::Transaction(TransactionCommand::Exec));
+        session.multi.queue.iter().filter(|_| spec.handler == Handler::Transaction(TransactionCommand::Exec));
     let mut queued = queued.flat_map(|queue| queue.requests());
     // A script cannot wait once it runs, so one that will need all slots waits before it starts.
     let waits = |(spec, args): (&CommandSpec, Args<'_>)| {
@@ -88,7 +88,7 @@ pub(crate) fn is_held(
 fn needs_all_clients(spec: &CommandSpec, concern: Concern, session: &Session) -> bool {
     let is_about_clients =
         spec.group == Group::PubSub || spec.handler == Handler::Node(NodeCommand::ClientUnblock);
-    session.resumption.as_ref().is_none_or(|resumption| resumption.rank.is_none())
+    session.wait.resumption.as_ref().is_none_or(|resumption| resumption.rank.is_none())
         && (concern == Concern::Writes || (is_about_clients && session.client.forwarded.is_some()))
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn concerned(spec: &CommandSpec, args: Args<'_>, session: &Session, s
         return Concern::Data;
     }
     let exec = spec.handler == Handler::Transaction(TransactionCommand::Exec);
-    let queued = session.queue.iter().filter(|_| exec).flat_map(|queue| queue.requests());
+    let queued = session.multi.queue.iter().filter(|_| exec).flat_map(|queue| queue.requests());
     let queued = queued.map(|(spec, args)| concern(spec, args, scripts));
     queued.chain([concern(spec, args, scripts)]).max().unwrap_or(Concern::Other)
 }

@@ -173,7 +173,7 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     }
     // The entry node broadcasts all messages of its client, which keeps their order across shards and failovers.
     let mut stamp = Stamp::default();
-    let mut attempt = call.session.stamped.active().filter(|_| call.session.executing);
+    let mut attempt = call.session.forwarded.stamped.active().filter(|_| call.session.executing);
     if call.session.executing {
         let bytes = client.with_annotations(<[u8]>::len) + channel.len() + message.len();
         if bytes as u64 > BYTES_MAX || !headroom::can_buffer(4 * bytes) {
@@ -184,7 +184,7 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
             (stamp.publisher, stamp.number) = attempt.next_message();
         }
         client.annotate(&Annotation::Published { id: stamp, channel, message });
-    } else if let Some(next) = call.session.next_stamp.as_deref_mut() {
+    } else if let Some(next) = call.session.forwarded.next_stamp.as_deref_mut() {
         stamp = *next;
         next.number = next.number.wrapping_add(1);
     }
@@ -197,7 +197,7 @@ pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     if let Err(redirect) = served(call.node, call.session, call.args.skip(1).take(1)) {
         return reply.error(&redirect.to_string());
     }
-    let mut attempt = call.session.stamped.active().filter(|_| call.session.executing);
+    let mut attempt = call.session.forwarded.stamped.active().filter(|_| call.session.executing);
     let publication = attempt.as_mut().map(|attempt| attempt.publication());
     reply.count(call.node.pubsub.publish_in_shard(publication, channel, message));
     if let Some(cluster) = &call.node.cluster {

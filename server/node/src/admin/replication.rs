@@ -51,7 +51,7 @@ pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let role = &call.node.role;
     // A copy of another node of the cluster has no stream. Who asks for one tries again, until it is the primary.
     let is_copy = (call.node.engine.is_passive() || call.node.engine.is_frozen())
-        && !call.session.introduction.rdb_only;
+        && !call.session.introduction.as_ref().is_some_and(|replica| replica.rdb_only);
     if is_copy || (role.is_replica() && !role.is_linked()) {
         reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
         return Flow::Done;
@@ -64,32 +64,33 @@ pub(super) fn replconf(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     if !options.len().is_multiple_of(2) {
         return reply.error(SYNTAX_ERROR);
     }
+    let replica = call.session.introduction.get_or_insert_default();
     while let (Some(option), Some(value)) = (options.get(0), options.get(1)) {
         match option.to_ascii_lowercase().as_slice() {
             b"listening-port" => {
                 let Some(port) = parse_integer(value) else { return reply.error(NOT_INTEGER) };
-                call.session.introduction.port = u16::try_from(port).unwrap_or(0);
+                replica.port = u16::try_from(port).unwrap_or(0);
             }
             b"rdb-only" => match parse_integer(value) {
-                Some(number) => call.session.introduction.rdb_only = number != 0,
+                Some(number) => replica.rdb_only = number != 0,
                 None => return reply.error(NOT_INTEGER),
             },
             b"rdb-filter-only" => {
-                call.session.introduction.without_keys = true;
+                replica.without_keys = true;
                 let mut parts = value.split(u8::is_ascii_whitespace).filter(|part| !part.is_empty());
                 if let Some(other) = parts.find(|part| !part.eq_ignore_ascii_case(b"functions")) {
                     return reply.error(&format!("ERR Unsupported rdb-filter-only option: {}", text(other)));
                 }
             }
             b"capa" => {
-                call.session.introduction.eof |= value.eq_ignore_ascii_case(b"eof");
-                call.session.introduction.psync2 |= value.eq_ignore_ascii_case(b"psync2");
-                call.session.introduction.clock |= value == time::CAPABILITY.as_bytes();
+                replica.eof |= value.eq_ignore_ascii_case(b"eof");
+                replica.psync2 |= value.eq_ignore_ascii_case(b"psync2");
+                replica.clock |= value == time::CAPABILITY.as_bytes();
             }
             // Redis does not send it.
             b"version" => {
                 let major = value.split(|&byte| byte == b'.').next().and_then(parse_integer);
-                call.session.introduction.valkey = major >= Some(9);
+                replica.valkey = major >= Some(9);
             }
             b"ip-address" => {
                 // It becomes a part of an INFO field, and of `replicaof` after a FAILOVER.
@@ -97,7 +98,7 @@ pub(super) fn replconf(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
                 if value.len() > HOST_MAX || !value.iter().all(is_plain) {
                     return reply.error(&format!("ERR REPLCONF ip-address must be an IP address or a host name of at most {HOST_MAX} bytes"));
                 }
-                call.session.announced_host = (!value.is_empty()).then(|| text(value).into());
+                replica.announced_host = (!value.is_empty()).then(|| text(value).into());
             }
             // Neither is answered.
             b"getack" => return,

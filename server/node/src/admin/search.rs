@@ -33,7 +33,7 @@ pub(crate) fn prepare(
     sender: Sender,
 ) -> Result<Task, String> {
     let (task, schemas) = parse(node, session.db, spec, args).map_err(|error| error.to_string())?;
-    let Some(login) = session.restrictions() else { return Ok(task) };
+    let Some(login) = session.auth.restrictions() else { return Ok(task) };
     let writes = matches!(task, Task::DropWithDocuments(_));
     let is_permitted = |schema: &Arc<Schema>| {
         may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), writes)
@@ -168,7 +168,7 @@ pub(crate) fn cursor_holders(node: &Node, id: u64) -> Vec<NodeId> {
 pub(crate) fn cursor_owner(node: &Node, session: &Session, index: &[u8], id: u64) -> Owner {
     Owner {
         id,
-        user: session.user_name().to_owned(),
+        user: session.auth.user_name().to_owned(),
         index: (session.db, index.to_vec()),
         now: Duration::from_millis(clock::now().0),
         bytes_max: node.config.settings().service.search_max_bytes.min(BUDGET.share(Share::Request)),

@@ -67,7 +67,7 @@ pub(super) fn run(command: NodeCommand, call: &Call<'_>, reply: &mut ReplyWriter
         reply.array(1);
         reply.bulk(master_name(call.node).as_bytes());
     } else if matches!(command, NodeCommand::Subscribe | NodeCommand::PSubscribe)
-        && !call.session.authenticated()
+        && !call.session.auth.authenticated()
         && subscriptions() > ANONYMOUS_SUBSCRIPTIONS_MAX
     {
         reply.error(&format!("NOAUTH More than {ANONYMOUS_SUBSCRIPTIONS_MAX} subscriptions need a login"));

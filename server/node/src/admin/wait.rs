@@ -199,7 +199,7 @@ async fn wait_until(
     let (mut news, mut is_heard) = (pin!(news), false);
     let client = &*session.client;
     let until =
-        timeout.and_then(|timeout| Instant::now().checked_add(timeout.saturating_sub(session.waited())));
+        timeout.and_then(|timeout| Instant::now().checked_add(timeout.saturating_sub(session.wait.waited())));
     client.begin_replica_wait(until.is_some());
     let goes_on = || client.waits_for_replicas() && !is_replica(node);
     while !is_so() && goes_on() && until.is_none_or(|until| Instant::now() < until) {

@@ -60,17 +60,17 @@ pub(super) fn check(
 #[inline]
 pub(super) fn is_open(env: &Env<'_>, session: &Session) -> bool {
     let node = &env.thread.node;
-    session.authenticated()
+    session.auth.authenticated()
         && !env.status.limited
         && !session.client.is_restricted()
         && !session.client.is_sentinel()
         && !env.busy
         && !node.effects.is_closed()
         && !node.pause.is_on(env.now)
-        && session.queue.is_none()
+        && session.multi.queue.is_none()
         && session.tracker.is_none()
         && session.proxy.is_none()
-        && !session.is_fenced
+        && !session.forwarded.is_fenced
         && freshness::is_met_by_primary(env, session)
 }
 
@@ -91,7 +91,7 @@ fn from_client(
         // The data has a half of what a script does.
         return Ok(Some(Flow::Close));
     }
-    if !session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) {
+    if !session.auth.authenticated() && !spec.flags.contains(Flags::NO_AUTH) {
         return Err(Refusal::Unauthenticated);
     }
     if session.proxy.is_some() {
@@ -146,7 +146,7 @@ fn from_client(
 #[cold]
 fn from_sentinel_client(node: &Node, session: &Session, spec: &CommandSpec) -> Result<(), Refusal> {
     let is_waived = sentinel::waives_login(node, session) && sentinel::is_for_discovery(spec);
-    if !session.authenticated() && !spec.flags.contains(Flags::NO_AUTH) && !is_waived {
+    if !session.auth.authenticated() && !spec.flags.contains(Flags::NO_AUTH) && !is_waived {
         return Err(Refusal::Unauthenticated);
     }
     by_client_mode(session, spec).map_or(Ok(()), Err)
@@ -235,7 +235,7 @@ pub(super) fn check_limits(
     side: &mut EngineSide,
     command: Command<'_>,
 ) -> Result<(), Refusal> {
-    let (spec, queue) = (command.spec, session.queue.as_deref());
+    let (spec, queue) = (command.spec, session.multi.queue.as_deref());
     let flags = match (spec.handler, queue) {
         (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
         _ => spec.flags,
@@ -312,7 +312,7 @@ fn by_role(env: &Env<'_>, session: &Session, settings: &Settings, command: Comma
     {
         return Some(Redirect::ClusterDown.into());
     }
-    let queued = session.queue.iter().flat_map(|queue| queue.specs());
+    let queued = session.multi.queue.iter().flat_map(|queue| queue.specs());
     let has_part = has_part(env.view.as_deref());
     node.role.refusal(spec, queued, &settings.replication, has_part).map(Refusal::Role)
 }
@@ -354,7 +354,7 @@ pub(super) fn is_stale(env: &Env<'_>, settings: &Settings) -> bool {
 /// Whether the command is such a one, or has one run.
 fn runs_any(session: &Session, spec: &CommandSpec, is_such: fn(&CommandSpec) -> bool) -> bool {
     let runs = spec.handler == Handler::Transaction(TransactionCommand::Exec);
-    let mut queued = session.queue.iter().filter(|_| runs).flat_map(|queue| queue.specs());
+    let mut queued = session.multi.queue.iter().filter(|_| runs).flat_map(|queue| queue.specs());
     is_such(spec) || queued.any(is_such)
 }
 

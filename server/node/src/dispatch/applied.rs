@@ -108,12 +108,15 @@ impl Batch<'_> {
                     }
                     Err(unapplied) => return Err(Stuck::Command(unapplied)),
                 }
-                consumed(bytes, self.session.queue.is_none().then_some(self.session.db));
+                consumed(bytes, self.session.multi.queue.is_none().then_some(self.session.db));
             }
             match filled {
                 Filled::More => {}
                 Filled::Incomplete { end } => {
-                    consumed(&buffer[*start..end], self.session.queue.is_none().then_some(self.session.db));
+                    consumed(
+                        &buffer[*start..end],
+                        self.session.multi.queue.is_none().then_some(self.session.db),
+                    );
                     *start = end;
                     break;
                 }

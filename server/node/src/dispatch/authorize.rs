@@ -38,7 +38,7 @@ pub(super) fn check(
     command: Command<'_>,
     origin: &Origin<'_, '_>,
 ) -> Result<(), Refusal> {
-    match session.restrictions() {
+    match session.auth.restrictions() {
         Some(login) if !allows(env, session, login, command, origin) => {
             Err(deny(&env.thread.node, session, settings, login, command, origin))
         }
@@ -49,7 +49,7 @@ pub(super) fn check(
 /// [`check`] for the fast path. If it fails, nothing has been charged or recorded.
 #[inline]
 pub(super) fn passes(env: &Env<'_>, session: &Session, command: Command<'_>) -> bool {
-    session.restrictions().is_none_or(|login| allows(env, session, login, command, &Origin::Client))
+    session.auth.restrictions().is_none_or(|login| allows(env, session, login, command, &Origin::Client))
 }
 
 // Out of line, to keep the loop over requests small.
@@ -63,9 +63,8 @@ fn allows(
 ) -> bool {
     session.check(command.spec, command.args).is_ok()
         && (origin.is_nested()
-            || session.search.is_some()
-            || session.keys.is_some()
-            || session.conflicts > 0
+            || session.wait.progress.is_some()
+            || session.wait.conflicts > 0
             || login.try_charge(env.now)
             || is_exempt_from_rate(command.spec))
 }

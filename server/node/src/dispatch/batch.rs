@@ -67,8 +67,10 @@ impl<'a> Batch<'a> {
         batch.env.status = Status::of(node, batch.env.view.as_deref(), settings, batch.session);
         batch.env.replies_max = pushes::most(&settings.output_limits, batch.session.client.class());
         batch.env.is_replica = node.engine.is_passive();
-        batch.charged_from =
-            thread.scheduler.begin(batch.session.login(), batch.tally.started).then_some(batch.tally.started);
+        batch.charged_from = thread
+            .scheduler
+            .begin(batch.session.auth.login(), batch.tally.started)
+            .then_some(batch.tally.started);
         batch
     }
 
@@ -113,7 +115,7 @@ impl<'a> Batch<'a> {
     /// Whether the reply of a command on data may have attachments.
     #[inline]
     pub(super) fn may_attach(&self) -> bool {
-        self.attaches && self.session.replies == Replies::On && !self.session.stamped.is_active()
+        self.attaches && self.session.replies == Replies::On && !self.session.forwarded.stamped.is_active()
     }
 
     /// Asserts what the admit phase must have ensured before a command reaches the engine.
@@ -175,7 +177,7 @@ impl Drop for Batch<'_> {
 
         headroom::release();
         if let Some(from) = self.charged_from
-            && let Some(login) = self.session.login()
+            && let Some(login) = self.session.auth.login()
         {
             self.env.thread.scheduler.charge(login, clock::since_epoch().saturating_sub(from));
         }

@@ -20,6 +20,7 @@ use super::{execute, receipt};
 use crate::admin::{Deferral, Flow};
 use crate::clients::admit_registrations;
 use crate::state::blocked::{Blocked, Letterbox};
+use crate::state::session::wait::Progress;
 use crate::sys::clock;
 
 /// Routes and runs a command that may have to wait.
@@ -34,9 +35,9 @@ pub(super) fn run(
     batch.debug_assert_admitted(spec);
     let Ok(cost) = admit_registrations(args).map_err(|error| reply.error(error)) else { return Flow::Done };
     let began = clock::monotonic();
-    let resolved = batch.session.resumption.as_ref().and_then(|resumption| resumption.resolve(args));
+    let resolved = batch.session.wait.resumption.as_ref().and_then(|resumption| resumption.resolve(args));
     let args = resolved.as_ref().map_or(args, OwnedArgs::as_args);
-    let rank = batch.session.resumption.as_ref().and_then(|resumption| resumption.rank);
+    let rank = batch.session.wait.resumption.as_ref().and_then(|resumption| resumption.rank);
     execute::serve(batch, reply, |batch, reply| {
         route::keys_here(&batch.env, batch.session, command)?;
         let (session, engine) = (&mut *batch.session, &batch.env.thread.node.engine);
@@ -46,7 +47,7 @@ pub(super) fn run(
             replication,
             batch.env.status.insync,
             rank,
-            &session.stamped,
+            &session.forwarded.stamped,
         ));
         let stake = batch.engine.ledger.basis();
         let begin = reply.mark();
@@ -63,15 +64,15 @@ pub(super) fn run(
         drop(cx);
         let Some(wait) = wait else { return Ok(Flow::Done) };
         session.client.set_awaited_keys(cost);
-        if let Some(login) = session.login() {
+        if let Some(login) = session.auth.login() {
             letterbox.set_request(login, session.db, spec, args);
         }
         session.client.has_timeout.store(wait.deadline().is_some(), Relaxed);
         session.client.set_blocked(Some(Arc::clone(wait.waiter())));
         let took = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        session.blocked =
-            Some(Box::new(Blocked { wait, letterbox, took, stake, since: began, waited: session.waited() }));
-        session.resumption = None;
+        let blocked = Blocked { wait, letterbox, took, stake, since: began, waited: session.wait.waited() };
+        session.wait.progress = Some(Progress::Blocked(Box::new(blocked)));
+        session.wait.resumption = None;
         if rank.is_some() && batch.env.thread.node.annotates(&session.client) {
             session.client.push_with(|out, _| Annotation::Resumed.encode(out));
         }

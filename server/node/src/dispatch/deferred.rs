@@ -26,6 +26,7 @@ use crate::admin::{self, Deferral, Flow, audit};
 use crate::clients::Client;
 use crate::clients::users::Definition;
 use crate::state::session::Session;
+use crate::state::session::wait::Progress;
 use crate::sys::memory::Exempt;
 
 /// A command that has to wait for something.
@@ -83,7 +84,7 @@ impl Deferred {
         | Deferral::OtherKeys = self.command
         {
             let scripts = wait_for_scripts(thread, self.command);
-            match &session.search {
+            match session.wait.search() {
                 Some(search) => _ = timeout(search.time_left(), scripts).await,
                 None => _ = scripts.await,
             }
@@ -91,7 +92,9 @@ impl Deferred {
         } else if self.command == Deferral::Step {
             yield_now().await;
             Flow::Done
-        } else if let (Deferral::Query, Some(search)) = (self.command, &mut session.search) {
+        } else if let Some(Progress::Search(search)) = &mut session.wait.progress
+            && self.command == Deferral::Query
+        {
             search.wait(&session.client).await;
             Flow::Done
         } else if self.command == Deferral::Position {

@@ -106,16 +106,16 @@ pub(super) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<b
     // During a snapshot, eviction may have to wait for the disk.
     if nuthatch_engine::snapshot_bytes() > 0
         && BUDGET.process_limit().is_some()
-        && session.memory_wait.demand() == memory_wait::Demand::None
+        && session.wait.memory.demand() == memory_wait::Demand::None
         && !headroom::can_allocate(bytes)
     {
-        session.memory_wait.set_demand(memory_wait::Demand::Asked(bytes));
+        session.wait.memory.set_demand(memory_wait::Demand::Asked(bytes));
         return Ok(false);
     }
     let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
     if headroom::can_allocate(bytes) || (may_evict && headroom::obtain(bytes)) {
         Ok(true)
-    } else if session.memory_wait.must_wait_for(&session.client, bytes) {
+    } else if session.wait.memory.must_wait_for(&session.client, bytes) {
         Ok(false)
     } else {
         Err(Refusal::ProcessMemory)
@@ -215,7 +215,7 @@ pub(super) fn make_room_for_exec(
     side: &mut EngineSide,
 ) -> Result<(), Full> {
     let mut db = session.db;
-    session.queue.iter().flat_map(|queue| queue.requests()).try_for_each(|(spec, args)| {
+    session.multi.queue.iter().flat_map(|queue| queue.requests()).try_for_each(|(spec, args)| {
         if spec.handler == Handler::Node(NodeCommand::Select) {
             let named = parse_integer(args.at(1)).and_then(|db| usize::try_from(db).ok());
             db = named.filter(|&db| db < env.thread.node.engine.usable_databases()).unwrap_or(db);

@@ -24,6 +24,7 @@ use crate::clients::monitors::Sender;
 use crate::ops::indexes;
 use crate::state::Node;
 use crate::state::session::Session;
+use crate::state::session::wait::Progress;
 use crate::sys::headroom;
 use crate::sys::memory::BUDGET;
 
@@ -132,7 +133,7 @@ pub(super) fn keyspace(
         }
         let engine = &batch.env.thread.node.engine;
         let is_atomic = || which == KeyspaceCommand::SwapDb || wants_moment(engine, batch.session.db, which);
-        let is_atomic = batch.session.keys.is_none()
+        let is_atomic = !matches!(batch.session.wait.progress, Some(Progress::Keys(_)))
             && engine.report(batch.env.on_busy, is_atomic).map_err(Unserved::Conflict)?;
         if which == KeyspaceCommand::Keys && !is_atomic {
             return Ok(super::keys::step(batch, args.at(1), reply));
@@ -320,7 +321,7 @@ fn on_node(
     if matches!(which, NodeCommand::ClusterCountKeysInSlot | NodeCommand::ClusterGetKeysInSlot) {
         node.effects.log_all_writes();
     }
-    session.refresh_login();
+    session.auth.refresh(&session.client);
     flow
 }
 

@@ -52,7 +52,7 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
         // Otherwise UNSUBSCRIBE would drop a message that was counted, and PING would overtake it.
         return session.client.is_subscribed()
             && !has_read_messages
-            && session.search.is_none()
+            && session.wait.search().is_none()
             && !matches!(
                 command.spec.handler,
                 Handler::Node(NodeCommand::Subscribe | NodeCommand::PSubscribe | NodeCommand::SSubscribe)
@@ -63,14 +63,16 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
     if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
         || round.parts.all.len() >= PARTS_MAX
         || !round.shared.is_empty()
-        || shared::has_changes(session.queue.as_deref(), command)
+        || shared::has_changes(session.multi.queue.as_deref(), command)
     {
         return true;
     }
     match target(env, session, settings, command) {
         Err(_) | Ok(Target::Queue) => false,
         // A write cannot be sent again behind a later one that may have run.
-        _ if round.parts.has_receipts && !is_recoverable(session.queue.as_deref(), command.spec) => true,
+        _ if round.parts.has_receipts && !is_recoverable(session.multi.queue.as_deref(), command.spec) => {
+            true
+        }
         Ok(Target::Slot(slot)) if round.is_ordered => {
             round.parts.attempts.iter().any(|part| part.slot != slot)
         }
@@ -125,13 +127,14 @@ pub(super) fn add(
     // The round and the channel each keep a copy.
     let node = &env.thread.node;
     let repeated = if slot.is_none() { split::repeated_bytes(session, command) } else { 0 };
-    let copies = 2 * (command.args.bytes() + 16 * command.args.len() + session.queued_bytes() + repeated);
+    let copies =
+        2 * (command.args.bytes() + 16 * command.args.len() + session.multi.queued_bytes() + repeated);
     if !super::eviction::obtain(env, session, copies)? {
         return Ok(Some(Flow::Defer(Deferral::Memory)));
     }
-    let queue = session.queue.take();
+    let queue = session.multi.queue.take();
     if queue.is_some() {
-        session.show_transaction();
+        session.multi.show(&session.client);
     }
     let Some(proxy) = session.proxy.as_deref_mut() else { return Ok(None) };
     for (spec, args) in queue.iter().flat_map(|queue| queue.requests()).chain([(command.spec, command.args)])

@@ -11,6 +11,7 @@ use super::thread::REPLIES_MAX;
 use crate::admin::{Deferral, Flow};
 use crate::state::keys::Keys;
 use crate::state::memory_wait::Demand;
+use crate::state::session::wait::Progress;
 use crate::sys::{clock, headroom};
 
 const SLICE: Duration = Duration::from_micros(500);
@@ -19,12 +20,15 @@ const LONG: usize = 64 * 1024;
 pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWriter<'_>) -> Flow {
     let node = &*batch.env.thread.node;
     let began = clock::monotonic();
-    let mut keys = batch.session.keys.take().unwrap_or_default();
-    let demand = batch.session.memory_wait.demand();
+    let mut keys = match batch.session.wait.progress.take() {
+        Some(Progress::Keys(keys)) => keys,
+        _ => Box::default(),
+    };
+    let demand = batch.session.wait.memory.demand();
     // A thread builds one long reply at a time, because a full cache evicts keys for each.
     if keys.permit.is_none() && (keys.reply.len() >= LONG || matches!(demand, Demand::Granted(_))) {
         if Arc::strong_count(&batch.env.thread.long_keys) > 1 {
-            batch.session.keys = Some(keys);
+            batch.session.wait.progress = Some(Progress::Keys(keys));
             return Flow::Defer(Deferral::OtherKeys);
         }
         keys.permit = Some(Arc::clone(&batch.env.thread.long_keys));
@@ -55,8 +59,9 @@ pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWrite
         reply.finish_array(mark, keys.progress.found);
         if reply.is_cut() {
             // It may restart after a wait for memory, and keeps its permit for that.
-            batch.session.keys =
+            let restart =
                 keys.permit.map(|permit| Box::new(Keys { permit: Some(permit), ..Keys::default() }));
+            batch.session.wait.progress = restart.map(Progress::Keys);
             return Flow::Done;
         }
         if keys.permit.is_some() {
@@ -76,7 +81,7 @@ pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWrite
     keys.exempt.resize(keys.reply.capacity());
     headroom::end_request();
     batch.session.client.hold(keys.reply.capacity());
-    batch.session.keys = Some(keys);
+    batch.session.wait.progress = Some(Progress::Keys(keys));
     Flow::Defer(deferral)
 }
 

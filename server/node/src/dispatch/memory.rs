@@ -54,7 +54,7 @@ pub(crate) async fn wait(thread: &Thread, session: &Session) {
     if thread.node.snapshots.is_congested() || thread.node.snapshots.is_freeing() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let mut demand = session.memory_wait.demand();
+    let mut demand = session.wait.memory.demand();
     if !matches!(demand, Demand::Asked(_)) {
         evict_excess(thread).await;
         let stepped = BUDGET.process.stepped.notified();
@@ -69,7 +69,7 @@ pub(crate) async fn wait(thread: &Thread, session: &Session) {
         let is_free = poll_fn(|cx| session.client.poll_reserve(cx.waker(), bytes, 0)).await;
         demand = if is_free { Demand::Granted(bytes) } else { Demand::Refused };
     }
-    session.memory_wait.set_demand(demand);
+    session.wait.memory.set_demand(demand);
 }
 
 /// Evicts in the middle of a request, under its execution guard. With effects of its own it acts like another thread, so replicas

@@ -123,7 +123,7 @@ impl Batch<'_> {
 
     pub(super) fn limits(&self) -> Limits {
         let bulk_max = self.engine.settings.max_bulk_len;
-        Limits { bulk_max, authenticated: self.session.authenticated(), ..Limits::default() }
+        Limits { bulk_max, authenticated: self.session.auth.authenticated(), ..Limits::default() }
     }
 
     /// Runs the window's requests; `Some` if the batch ends there.
@@ -134,7 +134,7 @@ impl Batch<'_> {
         window: &Window,
         replies: &mut Vec<u8>,
     ) -> Option<Turn> {
-        self.session.refresh_login();
+        self.session.auth.refresh(&self.session.client);
         self.env.is_open = admit::is_open(&self.env, self.session);
         // The requests that ran and are not accounted for: where they begin, and a bit for each that was counted.
         let mut span = Span { first: 0, counted: 0 };
@@ -156,7 +156,7 @@ impl Batch<'_> {
                     (Some(command), Some(data))
                         if self.env.is_open
                             && is_short
-                            && !self.session.is_fenced
+                            && !self.session.forwarded.is_fenced
                             && authorize::passes(&self.env, self.session, command) =>
                     {
                         request::run_fast(self, command, data, replies)
@@ -164,7 +164,7 @@ impl Batch<'_> {
                     _ if is_short => self.run_one(request, args, replies),
                     _ => self.run_long(request, args, replies),
                 };
-            self.session.stamped.note_reply(replies, begin);
+            self.session.forwarded.stamped.note_reply(replies, begin);
             if self.session.replies != Replies::On && !matches!(flow, Flow::Defer(_)) {
                 self.session.silence(replies, begin);
             }
@@ -203,11 +203,11 @@ impl Batch<'_> {
 
     /// Runs a request that was held back, or that has to be routed again.
     pub(crate) fn run_again(&mut self, args: &OwnedArgs, replies: &mut Vec<u8>) -> Turn {
-        self.session.refresh_login();
+        self.session.auth.refresh(&self.session.client);
         if self.session.tracker.is_some() {
             track::before_request(&self.env, self.session, self.engine, replies);
         }
-        match self.session.memory_wait.demand() {
+        match self.session.wait.memory.demand() {
             Demand::Granted(bytes) => {
                 self.session.client.spend(bytes);
                 headroom::resume_after_wait(bytes);
@@ -221,8 +221,7 @@ impl Batch<'_> {
         let began = self.tally.started;
         let flow = self.run_long(&request, args, replies);
         if !flow.is_retry() {
-            self.session.conflicts = 0;
-            self.session.keys = None;
+            self.session.wait.conflicts = 0;
         }
         if self.tally.counted {
             account::ended_apart(
@@ -236,7 +235,8 @@ impl Batch<'_> {
         match flow {
             Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
             flow @ (Flow::Done | Flow::Close) => {
-                self.session.stamped.note_reply(replies, begin);
+                self.session.wait.progress = None;
+                self.session.forwarded.stamped.note_reply(replies, begin);
                 self.session.silence(replies, begin);
                 if self.engine.ledger.is_open() {
                     self.enter(&request, args, begin, replies);
@@ -250,7 +250,7 @@ impl Batch<'_> {
     /// A deferred request is copied, so a large one blocks on a busy slot instead. So does one that keeps losing its slots.
     #[cold]
     fn run_long(&mut self, request: &Request, args: Args<'_>, replies: &mut Vec<u8>) -> Flow {
-        if args.bytes() >= headroom::LARGE || self.session.conflicts >= CONFLICTS_MAX {
+        if args.bytes() >= headroom::LARGE || self.session.wait.conflicts >= CONFLICTS_MAX {
             self.env.on_busy = OnBusy::Wait;
         }
         let flow = self.run_one(request, args, replies);
@@ -278,14 +278,14 @@ impl Batch<'_> {
         }
         let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
         let begin = replies.len();
-        let most = self.env.replies_max.min(reply::longest(command.spec, self.session.memory_wait.demand()));
+        let most = self.env.replies_max.min(reply::longest(command.spec, self.session.wait.memory.demand()));
         let mut reply =
             reply::bounded(replies, command.spec, self.session.protocol(), most).attaching(attaches);
         let flow = self
             .run_command(command, Origin::Client, &mut reply)
             .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies));
         if !matches!(flow, Flow::Defer(_)) {
-            self.session.resumption = None;
+            self.session.wait.resumption = None;
             self.session.client.insert_annotations(replies, begin);
         }
         flow
@@ -327,7 +327,7 @@ impl Batch<'_> {
     #[inline]
     fn enter(&mut self, request: &Request, args: Args<'_>, begin: usize, replies: &[u8]) {
         let thread = self.env.thread;
-        let is_queued = self.session.queue.is_some();
+        let is_queued = self.session.multi.queue.is_some();
         self.engine.ledger.enter(request.spec, args, is_queued, begin, replies, |spec| match spec.handler {
             // It may have read or written any slot.
             Handler::Data(_) if thread.node.is_single() && !spec.has_one_key() && args.len() > 2 => {
@@ -343,7 +343,7 @@ impl Batch<'_> {
     #[cold]
     fn defer(&mut self, command: Deferral, args: Args<'_>) -> Deferred {
         if let Deferral::Conflict(_) = command {
-            self.session.conflicts = self.session.conflicts.saturating_add(1);
+            self.session.wait.conflicts = self.session.wait.conflicts.saturating_add(1);
         }
         let stake = self.engine.ledger.basis();
         let replacement = if command == Deferral::Renamed {

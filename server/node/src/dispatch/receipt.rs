@@ -11,7 +11,7 @@ use crate::state::session::Session;
 /// a later primary has said that it did not, or run without a receipt.
 #[inline]
 pub(super) fn check_epoch(session: &mut Session, ledger: &Ledger) {
-    let number = session.stamped.active().map(|attempt| attempt.epoch_number);
+    let number = session.forwarded.stamped.active().map(|attempt| attempt.epoch_number);
     if number.is_some() && number != ledger.basis().map(|condition| condition.reign) {
         session.fence();
     }
@@ -20,20 +20,25 @@ pub(super) fn check_epoch(session: &mut Session, ledger: &Ledger) {
 /// Precedes a request's effects. Returns whether it is stamped.
 #[inline]
 pub(super) fn begin(thread: &Thread, session: &Session) -> bool {
-    session.stamped.active().map(|attempt| thread.tap.set_running(Some(attempt.recorder.started()))).is_some()
+    session
+        .forwarded
+        .stamped
+        .active()
+        .map(|attempt| thread.tap.set_running(Some(attempt.recorder.started())))
+        .is_some()
 }
 
 /// Follows them, under the request's locks.
 #[inline]
 pub(super) fn end(thread: &Thread, session: &Session, reply: &ReplyWriter<'_>, begin: Mark) {
-    if session.stamped.is_active() {
+    if session.forwarded.stamped.is_active() {
         end_with(thread, session, (!reply.is_cut()).then(|| reply.since(begin)));
     }
 }
 
 /// The reply is empty if the request has to wait, and `None` if it is too large.
 pub(super) fn end_with(thread: &Thread, session: &Session, reply: Option<&[u8]>) {
-    let Some(mut attempt) = session.stamped.active() else { return };
+    let Some(mut attempt) = session.forwarded.stamped.active() else { return };
     if reply == Some(&[]) {
         return thread.tap.set_running(None);
     }
@@ -47,7 +52,7 @@ pub(super) fn end_with(thread: &Thread, session: &Session, reply: Option<&[u8]>)
 
 /// Between the time slices of a long script, releases its messages. It can then no longer be sent again.
 pub(super) fn release_messages(thread: &Thread, session: &Session) {
-    if let Some(mut attempt) = session.stamped.active()
+    if let Some(mut attempt) = session.forwarded.stamped.active()
         && let Some(_released) = attempt.publication.as_mut().and_then(Publication::renew_if_overdue)
     {
         thread.tap.log_started(attempt.recorder.started());

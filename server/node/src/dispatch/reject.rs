@@ -30,7 +30,7 @@ pub(super) fn answer(
 ) -> Flow {
     if spec.is_some_and(|spec| spec.handler == Handler::Data(DataCommand::McWrite))
         && refusal.is_for_memory()
-        && session.queue.is_none()
+        && session.multi.queue.is_none()
     {
         return Flow::Defer(Deferral::ItemUpdate);
     }
@@ -67,13 +67,13 @@ pub(super) fn answer(
     }
     if is_exec && is_resent {
         // Its watched keys may move to the next primary.
-        session.queue = None;
-        session.show_transaction();
+        session.multi.queue = None;
+        session.multi.show(&session.client);
     } else if is_exec {
         session.end_transaction(&thread.node.engine);
-    } else if let Some(queue) = &mut session.queue {
+    } else if let Some(queue) = &mut session.multi.queue {
         queue.spoil();
-        session.show_transaction();
+        session.multi.show(&session.client);
     }
     reply.error_bytes(&text);
     account::refused(thread, spec, &text);

@@ -100,7 +100,7 @@ pub(super) fn complete(
         && flow == Flow::Done
         && let Some(bytes) = next_demand(session, command.spec, lacked, reply, begin)
     {
-        session.memory_wait.set_demand(Demand::Asked(bytes));
+        session.wait.memory.set_demand(Demand::Asked(bytes));
         reply.rewind(begin);
         return Flow::Defer(Deferral::Memory);
     }
@@ -128,7 +128,7 @@ fn next_demand(
         written.starts_with(b"-OOM") && matches!(spec.handler, Handler::Data(_))
     };
     // The whole need is still unknown, so the demand grows with each attempt.
-    let least = match session.memory_wait.demand() {
+    let least = match session.wait.memory.demand() {
         // Replies of unknown size would each evict for an attempt beside the leader, so they wait for its place.
         Demand::None if reply.is_cut() && lacked > headroom::LARGE && BUDGET.has_load(Load::Led) => {
             lacked.max(BUDGET.share(Share::SmallRequests))
@@ -137,7 +137,7 @@ fn next_demand(
         // What exceeds the share is spare capacity, which `longest` leaves out.
         Demand::Granted(before)
             if reply.is_cut()
-                && (before < read_max || !session.memory_wait.has_timed_out())
+                && (before < read_max || !session.wait.memory.has_timed_out())
                 && lacked <= read_max + read_max / 4 =>
         {
             lacked.max(before + before / 4).min(read_max)

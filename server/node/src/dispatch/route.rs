@@ -74,7 +74,7 @@ pub(super) fn check(
             from_script(env, session, command, caller)?;
             reserve::reserve(env, session, command, caller)
         }
-        Origin::Client | Origin::Primary if session.queue.is_some() && waits_for_exec(command.spec) => {
+        Origin::Client | Origin::Primary if session.multi.queue.is_some() && waits_for_exec(command.spec) => {
             queue::enqueue(env, session, settings, command, reply).map(Some)
         }
         Origin::Client | Origin::Primary | Origin::Transaction(_) => Ok(None),

@@ -29,6 +29,7 @@ use crate::clients::monitors::Sender;
 use crate::ops::indexes::{self, Author};
 use crate::state::Node;
 use crate::state::search::{Job, Reach, Search, Task};
+use crate::state::session::wait::Progress;
 
 /// Whether a request may wait.
 #[derive(Clone, Copy)]
@@ -62,14 +63,16 @@ pub(super) fn run(
     mode: Mode<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let mut search =
-        batch.session.search.take().unwrap_or_else(|| Box::new(Search::new(batch.tally.started)));
+    let mut search = match batch.session.wait.progress.take() {
+        Some(Progress::Search(search)) => search,
+        _ => Box::new(Search::new(batch.tally.started)),
+    };
     match (advance(batch, &mut search, command, mode, reply), mode) {
         (Ok(()), _) => {}
         (Err(Stop::Fail(error)), _) => reply.error(&error),
         (Err(Stop::Wait(_)), Mode::AtOnce(..)) => reply.error(&Redirect::TryAgain.to_string()),
         (Err(Stop::Wait(deferral)), Mode::InSteps) => {
-            batch.session.search = Some(search);
+            batch.session.wait.progress = Some(Progress::Search(search));
             return Flow::Defer(deferral);
         }
     }

@@ -55,6 +55,6 @@ pub(super) fn after_command(thread: &Thread, session: &mut Session, spec: &Comma
     thread.tap.invalidator.end_own_write();
     // CLIENT CACHING holds for the next command, or for all of a transaction or script.
     let is_prefix = matches!(spec.handler, Handler::Node(NodeCommand::ClientCaching | NodeCommand::Asking));
-    let goes_on = session.executing || session.queue.is_some() || flow.is_retry();
+    let goes_on = session.executing || session.multi.queue.is_some() || flow.is_retry();
     session.caching &= is_prefix || goes_on;
 }

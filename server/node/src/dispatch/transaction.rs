@@ -58,16 +58,16 @@ impl<'a> Batch<'a> {
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
         let flow = match which {
-            TransactionCommand::Multi if self.session.queue.is_some() => {
+            TransactionCommand::Multi if self.session.multi.queue.is_some() => {
                 reply.error("ERR MULTI calls can not be nested");
                 Flow::Done
             }
             TransactionCommand::Multi => {
-                self.session.queue = Some(Box::default());
+                self.session.multi.queue = Some(Box::default());
                 reply.ok();
                 Flow::Done
             }
-            TransactionCommand::Discard if self.session.queue.is_none() => {
+            TransactionCommand::Discard if self.session.multi.queue.is_none() => {
                 reply.error("ERR DISCARD without MULTI");
                 Flow::Done
             }
@@ -84,12 +84,12 @@ impl<'a> Batch<'a> {
             }
             TransactionCommand::Exec => self.exec(reply),
         };
-        self.session.show_transaction();
+        self.session.multi.show(&self.session.client);
         flow
     }
 
     fn watch(&mut self, command: Command<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
-        if self.session.queue.is_some() {
+        if self.session.multi.queue.is_some() {
             // A redirection comes first, and fails the transaction.
             match route::slot_here(&self.env, self.session, command) {
                 Ok(_) => reply.error("ERR WATCH inside MULTI is not allowed"),
@@ -117,7 +117,7 @@ impl<'a> Batch<'a> {
                 }
                 Ok(watched) => watched.map(|()| reply.ok())?,
             }
-            Ok(if may_buffer(batch.session, &batch.engine.settings, batch.session.watched_bytes()) {
+            Ok(if may_buffer(batch.session, &batch.engine.settings, batch.session.multi.watched_bytes()) {
                 Flow::Done
             } else {
                 Flow::Close
@@ -126,7 +126,7 @@ impl<'a> Batch<'a> {
     }
 
     fn exec(&mut self, reply: &mut ReplyWriter<'_>) -> Flow {
-        let Some(queue) = self.session.queue.take() else {
+        let Some(queue) = self.session.multi.queue.take() else {
             reply.error("ERR EXEC without MULTI");
             return Flow::Done;
         };
@@ -141,15 +141,15 @@ impl<'a> Batch<'a> {
             reply.error(EXEC_ABORT);
             Flow::Done
         } else if self.env.view.is_some()
-            && self.session.watching.is_none()
+            && self.session.multi.watching.is_none()
             && queue.is_about_the_cluster()
             && !self.env.thread.node.looks_standalone_to(&self.session.client)
             && queue.requests().all(|(spec, args)| self.session.check(spec, args).is_ok())
         {
-            self.session.queue = Some(queue);
+            self.session.multi.queue = Some(queue);
             return Flow::Defer(Deferral::ClusterExec);
         } else {
-            let watching = self.session.watching.take();
+            let watching = self.session.multi.watching.take();
             let begin = reply.mark();
             self.session.executing = true;
             headroom::set_writing(queue.writes());
@@ -160,11 +160,11 @@ impl<'a> Batch<'a> {
                     false => batch.run_alone(&queue, watching.as_deref(), reply),
                 }
             });
-            (self.session.executing, self.session.watching) = (false, watching);
+            (self.session.executing, self.session.multi.watching) = (false, watching);
             // What is silenced by parts need not be as a whole, as long as it is not: that is asked only of the silent.
             self.session.decides_in_parts &= self.session.replies != Replies::On;
             if flow.is_retry() {
-                self.session.queue = Some(queue);
+                self.session.multi.queue = Some(queue);
                 return flow;
             }
             if self.session.client.forwarded.is_some() && account::is_redirection(reply.since(begin)) {
@@ -368,7 +368,7 @@ fn watch_keys(
     args: Args<'_>,
 ) -> Result<(), Unserved> {
     let engine = &env.thread.node.engine;
-    let mut watching = match session.watching.take() {
+    let mut watching = match session.multi.watching.take() {
         Some(watching) => watching,
         None => Box::new(engine.watching()),
     };
@@ -380,7 +380,7 @@ fn watch_keys(
         .skip(1)
         .iter()
         .try_for_each(|key| engine.watch(&mut cx, &mut watching, db, Slot::of_key(key), key));
-    session.watching = Some(watching);
+    session.multi.watching = Some(watching);
     done.map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
 }
 

@@ -107,7 +107,7 @@ pub(super) fn spawn_forwarded(thread: Rc<Thread>, client: Arc<Client>, pipe: Pip
     spawn_local(async move {
         let mut session = Session::internal(client);
         // It runs nothing until the entry node has named its user.
-        session.is_fenced = true;
+        session.forwarded.is_fenced = true;
         let mut connection = Connection::with_session(Stream::Forwarded(pipe), &thread, session);
         let _ = connection.serve(None).await;
         end(&mut connection).await;
@@ -170,7 +170,7 @@ impl<'a> Connection<'a> {
                 }
             }
         }
-        if !self.session.authenticated() {
+        if !self.session.auth.authenticated() {
             self.socket.require_login();
         }
         Ok(())
@@ -210,7 +210,7 @@ impl<'a> Connection<'a> {
             }
             self.send(&turn)?;
             if !self.socket.is_flushed() {
-                if !self.session.authenticated() {
+                if !self.session.auth.authenticated() {
                     return Err(self.socket.disconnect(Limit::OutputBuffer));
                 }
                 Box::pin(self.socket.flush()).await?;
@@ -254,7 +254,7 @@ impl<'a> Connection<'a> {
             return Ok(Turn::Done { drained: false });
         }
         if self.thread.scheduler.is_shared() {
-            self.thread.scheduler.admit(self.session.login(), true).await;
+            self.thread.scheduler.admit(self.session.auth.login(), true).await;
             self.socket.check_open()?;
         }
         Ok(self.turn_of_kept_input())
@@ -269,7 +269,7 @@ impl<'a> Connection<'a> {
                 Turn::Flush
                     if self.thread.scheduler.is_shared()
                         && self.socket.input.is_ready()
-                        && self.session.login().is_some() =>
+                        && self.session.auth.login().is_some() =>
                 {
                     return Ok(());
                 }
@@ -303,7 +303,7 @@ impl<'a> Connection<'a> {
         if is_shared {
             // The requests stay in the socket while the connection is queued.
             self.socket.readable().await?;
-            self.thread.scheduler.admit(self.session.login(), false).await;
+            self.thread.scheduler.admit(self.session.auth.login(), false).await;
         }
         let Some(len) = self.socket.read_fresh(!is_shared).await? else {
             return Ok(Turn::Done { drained: false });
@@ -369,7 +369,7 @@ impl<'a> Connection<'a> {
         let turn = Batch::new(thread, session, engine).attaching().run_again(args, replies);
         if !matches!(&turn, Turn::Wait(deferred) if matches!(deferred.command, Deferral::Memory | Deferral::Step))
         {
-            session.memory_wait = MemoryWait::default();
+            session.wait.memory = MemoryWait::default();
         }
         turn
     }
@@ -427,7 +427,7 @@ impl<'a> Connection<'a> {
         let on_eof = if deferred.command == Deferral::Memory {
             OnEof::Unnoticed
         } else {
-            if deferred.command != Deferral::Step && session.search.is_none() {
+            if deferred.command != Deferral::Step && session.wait.search().is_none() {
                 socket.settle();
             }
             if deferred.only_waits() { OnEof::Close } else { OnEof::Continue }
@@ -469,14 +469,14 @@ impl<'a> Connection<'a> {
         }
         deferred::count_answer(thread, &client, &deferred, &replies);
         session.silence(&mut replies, 0);
-        session.resumption = None;
+        session.wait.resumption = None;
         let held = held.or_else(|| {
             writes.then(|| Held::alone(&self.thread.node.effects, stake, Deed::Wrote, &replies))?
         });
         self.hold_apart(held, &mut replies).await?;
         self.save_flush().await?;
         client.insert_annotations(&mut replies, 0);
-        self.session.stamped.note_reply(&replies, 0);
+        self.session.forwarded.stamped.note_reply(&replies, 0);
         self.send_apart(&mut replies).await?;
         match flow {
             Flow::Done | Flow::Defer(_) => Ok(Turn::Done { drained: true }),
@@ -487,9 +487,6 @@ impl<'a> Connection<'a> {
     /// Runs a command that was held back, or that has to be routed again; it may have to wait once more.
     async fn run_again(&mut self, args: &OwnedArgs) -> Result<Turn, Closed> {
         let turn = self.turn_of_request(args);
-        if !matches!(turn, Turn::Wait(_)) {
-            self.session.search = None;
-        }
         if !self.may_send() {
             self.hold().await?;
         }

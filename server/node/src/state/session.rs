@@ -3,27 +3,30 @@
 //! Nobody else touches it, so nothing here is synchronised; what others may see of a connection is in `clients`. Everything
 //! in it can be brought back to the beginning by RESET.
 
+mod auth;
+mod multi;
+pub(crate) mod wait;
+
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use nuthatch_acl::internal::check_in;
 use nuthatch_acl::{DEFAULT_USER, Violation};
 use nuthatch_cluster::replication::durability::Durability;
-use nuthatch_engine::{Engine, Watching};
+use nuthatch_engine::Engine;
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
-use super::blocked::{Blocked, Resumption};
+use self::auth::Auth;
+use self::multi::Multi;
+use self::wait::{Progress, WaitState};
 use super::freshness::{LastWrite, ReadConditions};
-use super::memory_wait::MemoryWait;
 use super::proxy::Proxy;
-use super::queue::Queue;
 use super::stamped::Stamped;
 use crate::clients::pubsub::{Kind, Stamp};
 use crate::clients::tracking::{Tracker, Tracking};
-use crate::clients::users::{Credential, Login, LoginError, Users};
-use crate::clients::{Client, NO_COMMAND, TransactionState, registration_cost};
+use crate::clients::users::{Credential, LoginError, Users};
+use crate::clients::{Client, NO_COMMAND};
 
 /// Whether commands are replied to (`CLIENT REPLY`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +42,7 @@ pub(crate) enum Replies {
 }
 
 /// What a replica has said of itself before it follows (`REPLCONF`).
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Introduction {
     /// Where it listens.
     pub(crate) port: u16,
@@ -55,6 +58,18 @@ pub(crate) struct Introduction {
     pub(crate) clock: bool,
     /// It reads the snapshots of Valkey 9.
     pub(crate) valkey: bool,
+    /// `REPLCONF ip-address`.
+    pub(crate) announced_host: Option<Box<str>>,
+}
+
+/// What the entry node has set up for a forwarded client.
+#[derive(Debug, Default)]
+pub(crate) struct Forwarded {
+    /// For a forwarded client's next PUBLISH.
+    pub(crate) next_stamp: Option<Box<Stamp>>,
+    pub(crate) stamped: Stamped,
+    /// The client is forwarded, and its requests are refused (`dispatch/forward/owner`).
+    pub(crate) is_fenced: bool,
 }
 
 /// One connection's state.
@@ -66,14 +81,10 @@ pub(crate) struct Session {
     protocol: Protocol,
     /// The database selected.
     pub(crate) db: usize,
-    /// The one that its last login selected (`user-database`).
-    login_db: Option<usize>,
-    /// Whether commands are allowed: the password was given, or there is none.
-    authenticated: bool,
-    /// Its user. None before AUTH, and on the link to a primary, which may run anything.
-    login: Option<Login>,
-    /// Whether its user lacks a permission or has a rate limit.
-    is_checked: bool,
+    pub(crate) auth: Auth,
+    pub(crate) multi: Multi,
+    pub(crate) wait: WaitState,
+    pub(crate) forwarded: Forwarded,
     /// `READONLY` was said.
     pub(crate) readonly: bool,
     /// The client follows `-REDIRECT` (`CLIENT CAPA`).
@@ -82,8 +93,6 @@ pub(crate) struct Session {
     pub(crate) asking: bool,
     /// The place of the last command among the counters.
     pub(crate) last_command: u16,
-    /// The commands that wait for EXEC, after MULTI.
-    pub(crate) queue: Option<Box<Queue>>,
     /// EXEC runs the commands, and what is written is a part of its reply.
     pub(crate) executing: bool,
     /// Whether commands are replied to (`CLIENT REPLY`).
@@ -98,63 +107,25 @@ pub(crate) struct Session {
     pub(crate) reads: ReadConditions,
     pub(crate) last_write: LastWrite,
     /// What it has said of itself as a replica.
-    pub(crate) introduction: Introduction,
-    /// `REPLCONF ip-address`.
-    pub(crate) announced_host: Option<Box<str>>,
+    pub(crate) introduction: Option<Box<Introduction>>,
     /// Present while `CLIENT TRACKING` is on.
     pub(crate) tracker: Option<Arc<Tracker>>,
     /// `CLIENT CACHING` was said just before.
     pub(crate) caching: bool,
-    /// The keys that are watched.
-    pub(crate) watching: Option<Box<Watching>>,
-    /// The wait that the last command has begun.
-    pub(crate) blocked: Option<Box<Blocked>>,
-    /// Present if the next command has waited before.
-    pub(crate) resumption: Option<Box<Resumption>>,
-    pub(crate) memory_wait: MemoryWait,
-    /// Its `FT.*` request, while that waits for its next step.
-    pub(crate) search: Option<Box<super::search::Search>>,
-    pub(crate) keys: Option<Box<super::keys::Keys>>,
-    /// How often a conflict has deferred the current request.
-    pub(crate) conflicts: u8,
-    /// For a forwarded client's next PUBLISH.
-    pub(crate) next_stamp: Option<Box<Stamp>>,
-    pub(crate) stamped: Stamped,
     /// Present for a client of this node's proxy port.
     pub(crate) proxy: Option<Box<Proxy>>,
-    /// The client is forwarded, and its requests are refused (`dispatch/forward/owner`).
-    pub(crate) is_fenced: bool,
-}
-
-/// What a command that runs elsewhere has of a connection's state.
-#[derive(Debug)]
-pub(crate) struct Borrowed {
-    login: Option<Login>,
-    client: Arc<Client>,
-    protocol: Protocol,
-    db: usize,
-    readonly: bool,
-    asking: bool,
-    no_touch: bool,
-    durability: Option<Durability>,
 }
 
 impl Session {
-    /// What a command that runs elsewhere needs of it.
-    pub(crate) fn lend(&self) -> Borrowed {
-        let Self { protocol, db, readonly, asking, no_touch, durability, .. } = *self;
-        let client = Arc::clone(&self.client);
-        Borrowed { login: self.login.clone(), client, protocol, db, readonly, asking, no_touch, durability }
-    }
-
-    /// The state for a command that runs elsewhere: the connection has seen to it that it may.
-    pub(crate) fn lent(borrowed: Borrowed) -> Self {
-        let Borrowed { mut login, client, protocol, db, readonly, asking, no_touch, durability } = borrowed;
-        // The connection has charged the command to the rate limit.
-        login.iter_mut().for_each(|login| login.rate = 0);
-        let mut session =
-            Self { protocol, db, readonly, asking, no_touch, durability, ..Self::internal(client) };
-        session.set_login(login);
+    /// The state in which the connection's suspended script goes on.
+    pub(crate) fn for_script(&self) -> Self {
+        let Self { protocol, db, readonly, asking, no_touch, durability, caching, .. } = *self;
+        let blank = Self::internal(Arc::clone(&self.client));
+        let mut session = Self { protocol, db, readonly, asking, no_touch, durability, caching, ..blank };
+        session.auth = self.auth.without_rate_limit();
+        session.executing = true;
+        session.tracker = self.tracker.clone();
+        session.forwarded.stamped = self.forwarded.stamped.clone();
         session
     }
 
@@ -171,15 +142,14 @@ impl Session {
             client,
             protocol: Protocol::Resp2,
             db: 0,
-            login_db: None,
-            authenticated: true,
-            login: None,
-            is_checked: false,
+            auth: Auth::INTERNAL,
+            multi: Multi::default(),
+            wait: WaitState::default(),
+            forwarded: Forwarded::default(),
             readonly: false,
             redirects: false,
             asking: false,
             last_command: NO_COMMAND,
-            queue: None,
             executing: false,
             replies: Replies::On,
             decides_in_parts: false,
@@ -187,21 +157,10 @@ impl Session {
             durability: None,
             reads: ReadConditions::default(),
             last_write: LastWrite::default(),
-            introduction: Introduction::default(),
-            announced_host: None,
+            introduction: None,
             tracker: None,
             caching: false,
-            watching: None,
-            blocked: None,
-            resumption: None,
-            memory_wait: MemoryWait::default(),
-            search: None,
-            keys: None,
-            conflicts: 0,
-            next_stamp: None,
-            stamped: Stamped::default(),
             proxy: None,
-            is_fenced: false,
         }
     }
 
@@ -241,12 +200,6 @@ impl Session {
         self.client.set_protocol(protocol);
     }
 
-    /// Whether commands are allowed.
-    #[inline]
-    pub(crate) fn authenticated(&self) -> bool {
-        self.authenticated
-    }
-
     /// Switches to that user, or changes nothing.
     pub(crate) fn log_in(
         &mut self,
@@ -255,18 +208,13 @@ impl Session {
         credential: Credential,
     ) -> Result<(), LoginError> {
         let (login, db) = users.log_in(&self.client, name, credential)?;
-        // Clients that renew their credentials stay where they are.
-        if self.login.as_ref().is_none_or(|old| old.name() != login.name()) {
-            let was_implicit = mem::replace(&mut self.login_db, db) == Some(self.db);
-            self.db = db.unwrap_or(if was_implicit { 0 } else { self.db });
-        }
-        self.set_login(Some(login));
+        self.auth.switch(login, db, &mut self.db);
         Ok(())
     }
 
     pub(crate) fn log_out(&mut self) {
         self.client.log_out();
-        self.set_login(None);
+        self.auth.set_login(None);
         self.db = 0;
     }
 
@@ -276,41 +224,11 @@ impl Session {
         let _ = self.log_in(users, DEFAULT_USER.as_bytes(), Credential::None);
     }
 
-    fn set_login(&mut self, login: Option<Login>) {
-        self.authenticated = login.is_some();
-        self.is_checked = login.as_ref().is_some_and(|login| login.rate > 0 || !login.user.is_unrestricted());
-        self.login = login;
-    }
-
-    /// Takes over changes of its user.
-    #[inline]
-    pub(crate) fn refresh_login(&mut self) {
-        if let Some(login) = &self.login
-            && login.is_stale()
-        {
-            self.set_login(Some(login.renewed(&self.client)));
-        }
-    }
-
-    pub(crate) fn login(&self) -> Option<&Login> {
-        self.login.as_ref()
-    }
-
-    /// Its login, unless that allows everything.
-    #[inline]
-    pub(crate) fn restrictions(&self) -> Option<&Login> {
-        if self.is_checked { self.login.as_ref() } else { None }
-    }
-
     /// Whether its user may run the request.
     #[inline]
     pub(crate) fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
-        let db = self.queue.as_ref().and_then(|queue| queue.db).unwrap_or(self.db);
-        self.restrictions().map_or(Ok(()), |login| check_in(&login.user, db, spec, args))
-    }
-
-    pub(crate) fn user_name(&self) -> &str {
-        self.login().map_or(DEFAULT_USER, Login::name)
+        let db = self.multi.queue.as_ref().and_then(|queue| queue.db).unwrap_or(self.db);
+        self.auth.restrictions().map_or(Ok(()), |login| check_in(&login.user, db, spec, args))
     }
 
     /// Allows a replica to answer the client's reads, or forbids it.
@@ -321,28 +239,21 @@ impl Session {
 
     /// Refuses the later requests of a forwarded client, so that its entry node can resend them in order.
     pub(crate) fn fence(&mut self) {
-        self.is_fenced |= self.client.forwarded.is_some();
-    }
-
-    /// How long the command has waited before this attempt.
-    pub(crate) fn waited(&self) -> Duration {
-        self.resumption
-            .as_ref()
-            .map_or(Duration::ZERO, |resumption| resumption.waited + resumption.since.elapsed())
+        self.forwarded.is_fenced |= self.client.forwarded.is_some();
     }
 
     /// Forgets the commands that wait for EXEC, and watches no key any longer.
     pub(crate) fn end_transaction(&mut self, engine: &Engine) {
-        self.queue = None;
+        self.multi.queue = None;
         self.unwatch(engine);
-        self.show_transaction();
+        self.multi.show(&self.client);
     }
 
     /// The connection is at its end: nobody is to give it anything any more, or to tell it of changes.
     pub(crate) fn end(&mut self, engine: &Engine) {
         self.client.log_out();
         self.end_transaction(engine);
-        if let Some(blocked) = self.blocked.take() {
+        if let Some(Progress::Blocked(blocked)) = self.wait.progress.take() {
             self.client.set_blocked(None);
             engine.leave(blocked.wait);
         }
@@ -379,29 +290,9 @@ impl Session {
         if let Some(proxy) = &mut self.proxy {
             proxy.watch = None;
         }
-        if let Some(watching) = self.watching.take() {
+        if let Some(watching) = self.multi.watching.take() {
             engine.unwatch(*watching);
         }
-    }
-
-    /// How many bytes the commands that wait for EXEC hold.
-    pub(crate) fn queued_bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, |queue| queue.bytes())
-    }
-
-    /// How many bytes the watched keys take.
-    pub(crate) fn watched_bytes(&self) -> usize {
-        self.watching.as_ref().map_or(0, |watching| registration_cost(watching.len(), watching.bytes()))
-    }
-
-    /// Lets others see how far the transaction is.
-    pub(crate) fn show_transaction(&self) {
-        self.client.set_transaction(TransactionState {
-            queued: self.queue.as_ref().map(|queue| queue.len()),
-            bytes: self.queued_bytes() + self.watched_bytes(),
-            watched: self.watching.as_ref().map_or(0, |watching| watching.len()),
-            touched: self.watching.as_ref().map(|watching| watching.flag()),
-        });
     }
 
     /// Goes back to how a new connection is (`RESET`).

@@ -34,7 +34,7 @@ enum Part {
 /// Runs the commands that wait, and answers as EXEC does.
 pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, replies: &mut Vec<u8>) {
     let protocol = session.protocol();
-    let (Some(queue), Some(handle)) = (session.queue.take(), &node.cluster) else { return };
+    let (Some(queue), Some(handle)) = (session.multi.queue.take(), &node.cluster) else { return };
     let view = handle.view();
     let mut parts: Vec<Part> =
         queue.requests().map(|(spec, args)| part(node, session, &view, spec, args)).collect();

@@ -54,7 +54,7 @@ pub(super) fn check(
     command: Command<'_>,
 ) -> Result<Option<Flow>, Refusal> {
     let (node, spec, reads) = (&*env.thread.node, command.spec, &session.reads);
-    if (session.queue.is_some() && waits_for_exec(spec))
+    if (session.multi.queue.is_some() && waits_for_exec(spec))
         || !runs_any(session, spec, may_read)
         || runs_any(session, spec, |spec| spec.flags.contains(Flags::WRITE))
     {
@@ -148,7 +148,7 @@ fn redirect(env: &Env<'_>, session: &Session, Command { spec, args, .. }: Comman
     }
     if !node.looks_standalone_to(&session.client) {
         let slot = first_slot(spec, args)
-            .or_else(|| session.queue.as_ref()?.commands.iter().find_map(|queued| queued.slot))
+            .or_else(|| session.multi.queue.as_ref()?.commands.iter().find_map(|queued| queued.slot))
             .unwrap_or_else(|| env.thread.routes().home);
         let moved = route::slot_served(env, session, slot, Access::default()).err();
         return Refusal::Stale(moved.unwrap_or(Redirect::TryAgain).to_string());

@@ -44,8 +44,8 @@ pub(crate) fn logged_copies(node: &Node) -> usize {
 /// What a client's request needs before it begins. EXEC counts as the commands that it would run.
 #[inline]
 fn needed_to_begin(node: &Node, session: &Session, Command { spec, args, .. }: Command<'_>) -> usize {
-    match (spec.handler, session.queue.as_deref()) {
-        _ if args.bytes() + PER_ELEMENT * args.len() + session.queued_bytes() < RESERVES_FROM => 0,
+    match (spec.handler, session.multi.queue.as_deref()) {
+        _ if args.bytes() + PER_ELEMENT * args.len() + session.multi.queued_bytes() < RESERVES_FROM => 0,
         (Handler::Transaction(TransactionCommand::Exec), Some(queue)) if session.proxy.is_none() => {
             let stores = queue.requests().filter(|(spec, _)| spec.flags.contains(Flags::DENYOOM));
             stores.map(|(_, args)| args.bytes() + PER_ELEMENT * args.len()).sum::<usize>()
@@ -69,12 +69,12 @@ fn message_copies(node: &Node, kind: Kind, args: Args<'_>) -> usize {
 pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) -> Result<bool, Refusal> {
     let needed = needed_to_begin(&env.thread.node, session, command);
     // A long queue grows in small steps, each of which would pass.
-    let queued = session.queued_bytes();
+    let queued = session.multi.queued_bytes();
     let is_discarded = command.spec.handler == Handler::Transaction(TransactionCommand::Discard);
     if queued >= RESERVES_FROM
         && command.args.bytes() < headroom::LARGE
         && !is_discarded
-        && session.memory_wait.must_wait_for(&session.client, needed.max(RESERVES_FROM))
+        && session.wait.memory.must_wait_for(&session.client, needed.max(RESERVES_FROM))
     {
         return Ok(false);
     }
@@ -98,7 +98,7 @@ pub(in crate::dispatch) fn must_wait(
     side: &EngineSide,
     Command { spec, args, .. }: Command<'_>,
 ) -> bool {
-    let flags = match (spec.handler, session.queue.as_deref()) {
+    let flags = match (spec.handler, session.multi.queue.as_deref()) {
         (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
         (Handler::Script(_), None) => Flags::DENYOOM,
         _ => spec.flags,
@@ -109,7 +109,7 @@ pub(in crate::dispatch) fn must_wait(
     }
     if flags.contains(Flags::DENYOOM) {
         // The backlog is about to shrink.
-        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !session.memory_wait.has_timed_out()
+        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !session.wait.memory.has_timed_out()
         {
             return true;
         }
@@ -119,10 +119,10 @@ pub(in crate::dispatch) fn must_wait(
         }
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
-        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args, &session.memory_wait);
+        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args, &session.wait.memory);
     }
     if flags.contains(Flags::READONLY) {
-        return BUDGET.admit(false) == Admission::Wait && !session.memory_wait.has_timed_out();
+        return BUDGET.admit(false) == Admission::Wait && !session.wait.memory.has_timed_out();
     }
     flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
 }

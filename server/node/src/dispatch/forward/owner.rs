@@ -29,6 +29,7 @@ use crate::state::Node;
 use crate::state::blocked::Resumption;
 use crate::state::search::Search;
 use crate::state::session::Session;
+use crate::state::session::wait::Progress;
 use crate::sys::clock;
 use crate::sys::memory::BUDGET;
 
@@ -38,7 +39,7 @@ pub(crate) fn session(session: &Session) -> Vec<u8> {
     let tracking = session.tracker.as_ref().map(|tracker| &tracker.options);
     let prefixes = OwnedArgs::from_iter(tracking.iter().flat_map(|options| &options.prefixes));
     let state = SessionState {
-        user: session.user_name().as_bytes(),
+        user: session.auth.user_name().as_bytes(),
         db: session.db,
         // In RESP3 a message cannot be mistaken for a reply. A subscriber in RESP2 forwards no commands.
         protocol: if client.is_subscribed() { Protocol::Resp3 } else { session.protocol() },
@@ -70,9 +71,9 @@ pub(in crate::dispatch) fn admit(
         )
         || matches!(spec.routing, Routing::FanOut(Targets::Members, _))
         || thread.served_slots().is_some()
-        || (session.search.as_ref().is_some_and(|search| search.outlasts_migrations())
+        || (session.wait.search().is_some_and(|search| search.outlasts_migrations())
             && !thread.node.engine.is_passive());
-    if may_run && !session.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }
+    if may_run && !session.forwarded.is_fenced { Ok(()) } else { Err(Redirect::TryAgain.into()) }
 }
 
 /// Applies a control message. A malformed one closes the channel.
@@ -91,7 +92,7 @@ pub(in crate::dispatch) fn apply(
     match control {
         Control::Session(state) => {
             // The user or the database may be so new that this node does not know it yet.
-            session.is_fenced = adopt(node, session, state).is_none();
+            session.forwarded.is_fenced = adopt(node, session, state).is_none();
             env.is_open = false;
             env.refresh(session, side);
         }
@@ -100,7 +101,7 @@ pub(in crate::dispatch) fn apply(
                 session.fence();
             }
             session.write_pushes(&mut reply);
-            if session.is_fenced { try_again(&mut reply) } else { reply.ok() }
+            if session.forwarded.is_fenced { try_again(&mut reply) } else { reply.ok() }
         }
         Control::Reads { staleness, token } => {
             session.reads.set_token(token);
@@ -131,17 +132,20 @@ pub(in crate::dispatch) fn apply(
         }
         Control::Caching => session.caching = true,
         Control::Resume { waited_ms, blocked } => {
-            session.resumption = Some(Box::new(Resumption {
+            session.wait.resumption = Some(Box::new(Resumption {
                 since: clock::monotonic(),
                 waited: Duration::from_millis(waited_ms),
                 rank: blocked.map(|(rank, _)| rank),
                 stream_ids: blocked.map(|(_, ids)| ids.into()).unwrap_or_default(),
             }));
         }
-        Control::NextMessage(id) => session.next_stamp = Some(Box::new(id)),
+        Control::NextMessage(id) => session.forwarded.next_stamp = Some(Box::new(id)),
         Control::Attempt(stamp) => {
             let Some(view) = &env.view else { return Flow::Close };
-            session.stamped.begin(&stamp, view.replication.reign.floors.epoch_number(&stamp.floor.primary));
+            session
+                .forwarded
+                .stamped
+                .begin(&stamp, view.replication.reign.floors.epoch_number(&stamp.floor.primary));
             receipt::check_epoch(session, &side.ledger);
         }
         Control::Outcome(_) => return Flow::Defer(Deferral::Receipts),
@@ -166,11 +170,8 @@ pub(in crate::dispatch) fn apply(
         Control::Share { slots, round, timeout_ms } => {
             let Some(round) = Round::decode(round) else { return Flow::Close };
             let timeout = Duration::from_millis(timeout_ms);
-            session.search = Some(Box::new(Search {
-                share: Some((slots, round)),
-                timeout,
-                ..Search::new(clock::since_epoch())
-            }));
+            let search = Search { share: Some((slots, round)), timeout, ..Search::new(clock::since_epoch()) };
+            session.wait.progress = Some(Progress::Search(Box::new(search)));
         }
         // The command has ended by itself.
         Control::Cancel | Control::Finish => {}

@@ -40,7 +40,7 @@ pub(in crate::dispatch) fn admit_to_queue(
     command: Command<'_>,
 ) -> Result<Slot, Refusal> {
     let may_split = session.proxy.is_some() && settings.service.proxy.split_transactions;
-    let queue = session.queue.as_mut().filter(|_| may_split).ok_or(Redirect::CrossSlot)?;
+    let queue = session.multi.queue.as_mut().filter(|_| may_split).ok_or(Redirect::CrossSlot)?;
     check(command)?;
     queue.has_cross_slot_command = true;
     Ok(Slot::of_key(command.args.at(1)))
@@ -48,7 +48,7 @@ pub(in crate::dispatch) fn admit_to_queue(
 
 /// The most that splitting adds to a request, because each piece repeats the words behind the keys: the path of JSON.MGET.
 pub(super) fn repeated_bytes(session: &Session, command: Command<'_>) -> usize {
-    let queued = session.queue.iter().flat_map(|queue| queue.requests());
+    let queued = session.multi.queue.iter().flat_map(|queue| queue.requests());
     let repeated = |(spec, args): (&CommandSpec, Args<'_>)| {
         let trailing: usize = args.iter().rev().take(spec.trailing_words()).map(<[u8]>::len).sum();
         trailing * args.len().min(SLOT_COUNT.into())

@@ -39,7 +39,7 @@ pub(super) fn target(
     settings: &Settings,
     command: Command<'_>,
 ) -> Result<Target, Refusal> {
-    let (Command { spec, args, .. }, queue) = (command, session.queue.as_deref());
+    let (Command { spec, args, .. }, queue) = (command, session.multi.queue.as_deref());
     if let Handler::Transaction(which) = spec.handler {
         return match (which, queue) {
             (TransactionCommand::Multi, _) | (TransactionCommand::Unwatch, Some(_)) => Ok(Target::Queue),

@@ -15,8 +15,9 @@ use crate::state::session::Session;
 
 /// Replies with the database and name of each watched key, or with none if one has changed.
 pub(super) fn export(session: &Session, reply: &mut ReplyWriter<'_>) {
-    let keys =
-        Vec::from_iter(session.watching.as_deref().and_then(Watching::unchanged_keys).into_iter().flatten());
+    let keys = Vec::from_iter(
+        session.multi.watching.as_deref().and_then(Watching::unchanged_keys).into_iter().flatten(),
+    );
     reply.array(2 * keys.len());
     for (db, key) in keys {
         reply.bulk(&(db as u64).to_be_bytes());
@@ -33,7 +34,7 @@ pub(super) fn import(
     words: Args<'_>,
 ) {
     let engine = &env.thread.node.engine;
-    let watching = session.watching.get_or_insert_with(|| Box::new(engine.watching()));
+    let watching = session.multi.watching.get_or_insert_with(|| Box::new(engine.watching()));
     let mut cx = side.context(env.thread, env.now);
     let mut keys = words.iter().zip(words.iter().skip(1)).step_by(2);
     let are_watched = env.guard.is_some()
@@ -47,7 +48,7 @@ pub(super) fn import(
     if !are_watched || !log_ends_with(env, epoch) {
         watching.touch();
     }
-    session.show_transaction();
+    session.multi.show(&session.client);
 }
 
 fn log_ends_with(env: &Env<'_>, epoch: Epoch) -> bool {
@@ -60,7 +61,7 @@ fn log_ends_with(env: &Env<'_>, epoch: Epoch) -> bool {
 
 /// Fails the next transaction if an earlier attempt has used up the watch.
 pub(super) fn require(env: &Env<'_>, session: &mut Session) {
-    if session.watching.is_none() {
-        session.watching.insert(Box::new(env.thread.node.engine.watching())).touch();
+    if session.multi.watching.is_none() {
+        session.multi.watching.insert(Box::new(env.thread.node.engine.watching())).touch();
     }
 }

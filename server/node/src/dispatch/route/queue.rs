@@ -34,8 +34,8 @@ pub(super) fn enqueue(
         slot => slot?,
     };
     session.last_command = counters::place(spec);
-    let hopeless = session.watching.as_ref().is_some_and(|watching| watching.is_touched());
-    let Some(queue) = &mut session.queue else { return Ok(Flow::Done) };
+    let hopeless = session.multi.watching.as_ref().is_some_and(|watching| watching.is_touched());
+    let Some(queue) = &mut session.multi.queue else { return Ok(Flow::Done) };
     if spec.handler == Handler::Node(NodeCommand::Select) {
         queue.db = parse_integer(args.at(1)).and_then(|db| db.try_into().ok()).or(queue.db);
     }
@@ -43,10 +43,10 @@ pub(super) fn enqueue(
     if !queue.spoilt && !hopeless {
         queue.push(spec, slot, args);
     }
-    if !may_buffer(session, settings, session.queued_bytes()) {
+    if !may_buffer(session, settings, session.multi.queued_bytes()) {
         return Ok(Flow::Close);
     }
-    session.show_transaction();
+    session.multi.show(&session.client);
     reply.simple("QUEUED");
     Ok(Flow::Done)
 }

@@ -8,7 +8,6 @@ use crate::dispatch::command::SUSPENDED;
 use crate::dispatch::env::Env;
 use crate::dispatch::job::{Conditions, Job, Work};
 use crate::dispatch::runner::{Isolation, Runner};
-use crate::state::session::Session;
 use crate::sys::headroom;
 use crate::sys::memory::Exempt;
 
@@ -21,10 +20,7 @@ impl Batch<'_> {
             engine.reserve_all(&mut runner.reservation).expect("no other script runs under the global lock");
         }
         engine.suspend(&mut runner.reservation);
-        let mut session = Session::lent(self.session.lend());
-        (session.executing, session.caching, session.tracker) =
-            (true, self.session.caching, self.session.tracker.clone());
-        session.stamped = self.session.stamped.clone();
+        let session = self.session.for_script();
         self.session.db = runner.rules.db;
         let (done, outcome) = oneshot::channel();
         self.env.thread.suspended.outcome.set(Some(outcome));

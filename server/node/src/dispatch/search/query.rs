@@ -150,7 +150,7 @@ fn has_turn(batch: &Batch<'_>, search: &mut Search) -> bool {
     let thread = batch.env.thread;
     let queue = if query.reach == Reach::Shards { &thread.forwarded_queries } else { &thread.scans };
     let time_left = search.time_left();
-    let shape = || query.request.shape((batch.session.db, batch.session.user_name()));
+    let shape = || query.request.shape((batch.session.db, batch.session.auth.user_name()));
     search.ticket.get_or_insert_with(|| queue.enter(shape(), time_left)).step()
 }
 

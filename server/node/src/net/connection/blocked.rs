@@ -28,6 +28,7 @@ use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::{Turn, account};
 use crate::net::socket::OnEof;
 use crate::state::blocked::{Blocked, DEMOTED, Resumption, UNBLOCKED};
+use crate::state::session::wait::Progress;
 use crate::sys::clock;
 
 /// How often XREADGROUP with CLAIM looks for entries that have become idle enough.
@@ -37,9 +38,11 @@ impl Connection<'_> {
     /// Waits for what the command asks for, and sends its reply.
     #[cold]
     pub(super) async fn blocked(&mut self, args: OwnedArgs) -> Result<Turn, Closed> {
-        let Some(blocked) = self.session.blocked.take() else { return Ok(Turn::Done { drained: true }) };
+        let Some(Progress::Blocked(blocked)) = self.session.wait.progress.take() else {
+            return Ok(Turn::Done { drained: true });
+        };
         self.session.client.begin_wait(args.as_args().bytes());
-        if self.session.stamped.is_active() && !blocked.wait.waiter().writes() {
+        if self.session.forwarded.stamped.is_active() && !blocked.wait.waiter().writes() {
             // Should this node fail, XREAD resumes with the IDs that `$` stands for now.
             // A failure shows in the wait, which must be left properly.
             let _ = self.send_apart(&mut suspended(&blocked.resumption(args.as_args()))).await;
@@ -84,12 +87,12 @@ impl Connection<'_> {
                 reply.error(&Redirect::ClusterDown.to_string());
             }
             Outcome::Moved => {
-                self.session.resumption = resumption.map(Box::new);
+                self.session.wait.resumption = resumption.map(Box::new);
                 return self.run_again(&args).await;
             }
         }
         account::answered_apart(self.thread, args.as_args(), &replies);
-        self.session.stamped.note_reply(&replies, 0);
+        self.session.forwarded.stamped.note_reply(&replies, 0);
         self.session.silence(&mut replies, 0);
         if let Some(deed) = deed {
             // The client's next write may depend on the one that served it.
@@ -110,7 +113,7 @@ impl Connection<'_> {
         let node = &self.thread.node;
         let mut claims = blocked.wait.claims().then(|| interval(CLAIM_INTERVAL));
         claims.iter_mut().for_each(|ticks| ticks.set_missed_tick_behavior(MissedTickBehavior::Delay));
-        let floor = self.session.stamped.active().map(|attempt| attempt.floor);
+        let floor = self.session.forwarded.stamped.active().map(|attempt| attempt.floor);
         let mut floors =
             floor.and(node.cluster.as_ref()).map(|cluster| cluster.replication().reign.floors.subscribe());
         // The entry node needs one report to know that a resent command has not crashed this node.

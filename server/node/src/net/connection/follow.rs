@@ -46,14 +46,14 @@ impl Connection<'_> {
         if failover::is_promotion(args.as_args()) {
             node.role.settled().await;
         }
-        let introduction = self.session.introduction;
+        let introduction = self.session.introduction.clone().unwrap_or_default();
         let spec = args.as_args().get(0).and_then(lookup);
         let partial = spec.is_some_and(|spec| spec.handler == Handler::Node(NodeCommand::PSync));
         let client = Arc::clone(&self.session.client);
         client.set_follower();
         let mut follower = Follower::new(client, introduction.port, !partial, clock::now());
         follower.follows_clock = introduction.clock;
-        follower.announced_host = self.session.announced_host.take();
+        follower.announced_host = introduction.announced_host.clone();
         let follower = Arc::new(follower);
         node.effects.feed.resize_backlog(node.config.settings().replication.backlog);
         if partial && !introduction.rdb_only && self.resume(&follower, &args).await? {
@@ -96,7 +96,8 @@ impl Connection<'_> {
             }
         };
         tracing::info!(%replica, offset, "Partial resynchronization request accepted");
-        let replid = if self.session.introduction.psync2 { format!(" {replid}") } else { String::new() };
+        let takes_id = self.session.introduction.as_ref().is_some_and(|replica| replica.psync2);
+        let replid = if takes_id { format!(" {replid}") } else { String::new() };
         let time = effects.feed.time_suffix(follower, Some(offset));
         self.send_apart_raw(format!("+CONTINUE{replid}{time}\r\n").into_bytes()).await?;
         // The backlog may drop these bytes while they wait here.
@@ -110,11 +111,12 @@ impl Connection<'_> {
     }
 
     async fn sync_fully(&mut self, follower: &Arc<Follower>, is_diskless: bool) -> Result<(), Closed> {
-        let (node, replica, introduction) =
-            (Arc::clone(&self.thread.node), Arc::clone(follower), self.session.introduction);
+        let node = Arc::clone(&self.thread.node);
+        let replica = Arc::clone(follower);
+        let introduction = self.session.introduction.clone().unwrap_or_default();
         let ((told, mut begun), (pipe, mut pieces)) = (oneshot::channel(), Pipe::new());
         let pipe = is_diskless.then_some(pipe);
-        let mut taking = spawn_blocking(move || take_snapshot(&node, &replica, introduction, pipe, told));
+        let mut taking = spawn_blocking(move || take_snapshot(&node, &replica, &introduction, pipe, told));
         let begun = self.wait_for(&mut begun).await?.ok();
         if let Some((replid, offset, time)) = begun.as_ref().filter(|_| !follower.silent) {
             self.send_apart_raw(format!("+FULLRESYNC {replid} {offset}{time}\r\n").into_bytes()).await?;
@@ -199,7 +201,7 @@ impl Connection<'_> {
 fn take_snapshot(
     node: &Node,
     replica: &Arc<Follower>,
-    introduction: Introduction,
+    introduction: &Introduction,
     pipe: Option<Pipe>,
     begun: oneshot::Sender<(String, u64, String)>,
 ) -> io::Result<Option<Taken>> {

@@ -173,7 +173,7 @@ impl<'a> Connection<'a> {
         let doubts = match outcome {
             // The next primary's log will tell. With too few replicas, there will be none.
             (Verdict::Doubt, _)
-                if self.session.stamped.is_supported()
+                if self.session.forwarded.stamped.is_supported()
                     && held.has_write()
                     && replicated.is_some_and(|(reign, stake)| stake.insync && !reign.is_short()) =>
             {

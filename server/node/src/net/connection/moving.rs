@@ -36,7 +36,7 @@ impl Connection<'_> {
         // A channel stays with its link, which must be able to end it before a successor runs any request.
         let is_movable = can_detach
             && client.forwarded.is_none()
-            && self.session.authenticated()
+            && self.session.auth.authenticated()
             && self.socket.is_flushed()
             && !self.socket.has_eof()
             && self.thread.node.draining_since.get().is_none();

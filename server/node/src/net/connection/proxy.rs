@@ -109,7 +109,7 @@ impl Connection<'_> {
     /// Whether closing the connection cuts no request, transaction or message short.
     fn is_at_rest(&self) -> bool {
         self.socket.is_between_requests()
-            && self.session.queue.is_none()
+            && self.session.multi.queue.is_none()
             && self.session.proxy.as_ref().is_some_and(|proxy| proxy.watch.is_none())
             && !self.session.client.is_pushed()
     }

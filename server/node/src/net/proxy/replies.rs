@@ -78,7 +78,7 @@ impl Replies {
             return Err(Closed);
         }
         self.ready.shrink_to(CAPACITY_KEPT);
-        if !socket.is_flushed() && !session.authenticated() {
+        if !socket.is_flushed() && !session.auth.authenticated() {
             return Err(socket.disconnect(Limit::OutputBuffer));
         }
         self.exempt = Exempt::default();

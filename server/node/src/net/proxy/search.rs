@@ -27,6 +27,7 @@ use crate::clients::monitors::Sender;
 use crate::ops::indexes;
 use crate::state::search::{Job, Search, Stage, Task, Wait};
 use crate::state::session::Session;
+use crate::state::session::wait::Progress;
 use crate::sys::clock;
 
 const UNAVAILABLE: &str = "CLUSTERDOWN A shard's primary is unavailable (see proxy-timeout)";
@@ -40,7 +41,7 @@ impl Links {
         args: Args<'_>,
         replies: &mut Vec<u8>,
     ) {
-        let Some(mut search) = session.search.take() else { return };
+        let Some(Progress::Search(mut search)) = session.wait.progress.take() else { return };
         let reply = &mut ReplyWriter::new(replies, session.protocol());
         let node = &*self.thread.node;
         loop {
@@ -65,7 +66,8 @@ impl Links {
 
     /// Gets the shares of a round, if the session's query waits for them.
     pub(in crate::net) async fn ask_shards(self: &Rc<Self>, session: &mut Session, args: Args<'_>) {
-        let Some(mut search) = session.search.take_if(|search| search.wait == Some(Wait::Shards)) else {
+        let is_due = session.wait.search().is_some_and(|search| search.wait == Some(Wait::Shards));
+        let Some(Progress::Search(mut search)) = session.wait.progress.take_if(|_| is_due) else {
             return;
         };
         let time_left = search.time_left();
@@ -102,7 +104,7 @@ impl Links {
                 Err(_) => search.job = Job::Failed(Error::Timeout.to_string()),
             }
         }
-        session.search = Some(search);
+        session.wait.progress = Some(Progress::Search(search));
     }
 
     /// The error is the reply.
@@ -214,7 +216,7 @@ fn login(session: &Session) -> Vec<u8> {
         protocol: session.protocol(),
         no_touch: session.no_touch,
         durability: session.durability,
-        ..SessionState::of_user(session.user_name().as_bytes())
+        ..SessionState::of_user(session.auth.user_name().as_bytes())
     };
     Control::Session(state).encode()
 }

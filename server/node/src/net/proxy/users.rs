@@ -45,7 +45,8 @@ impl Links {
             if member.state == NodeState::Failed {
                 definitions.push(Definition::Unknown);
             } else {
-                let login = Control::Session(SessionState::of_user(session.user_name().as_bytes())).encode();
+                let login =
+                    Control::Session(SessionState::of_user(session.auth.user_name().as_bytes())).encode();
                 let list = list_users(Rc::clone(self), member.id, Arc::clone(&session.client), login);
                 requests.spawn_local(timeout(TIMEOUT, list));
             }

@@ -1,0 +1,40 @@
+//! What a connection keeps of a request that waits. The reason for the wait is its `Deferral`.
+
+use std::time::Duration;
+
+use crate::state::blocked::{Blocked, Resumption};
+use crate::state::keys::Keys;
+use crate::state::memory_wait::MemoryWait;
+use crate::state::search::Search;
+
+/// How far the command has got. A new command that waits with state adds a variant.
+#[derive(Debug)]
+pub(crate) enum Progress {
+    Blocked(Box<Blocked>),
+    Keys(Box<Keys>),
+    Search(Box<Search>),
+}
+
+/// The fields besides `progress` can accompany any of its variants: KEYS may also wait for memory or a slot.
+#[derive(Debug, Default)]
+pub(crate) struct WaitState {
+    pub(crate) progress: Option<Progress>,
+    pub(crate) memory: MemoryWait,
+    /// Present if the next command has waited before.
+    pub(crate) resumption: Option<Box<Resumption>>,
+    /// How often a conflict has deferred the current request.
+    pub(crate) conflicts: u8,
+}
+
+impl WaitState {
+    pub(crate) fn search(&self) -> Option<&Search> {
+        if let Some(Progress::Search(search)) = &self.progress { Some(search) } else { None }
+    }
+
+    /// How long the command has waited before this attempt.
+    pub(crate) fn waited(&self) -> Duration {
+        self.resumption
+            .as_ref()
+            .map_or(Duration::ZERO, |resumption| resumption.waited + resumption.since.elapsed())
+    }
+}
