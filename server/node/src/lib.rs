@@ -52,7 +52,7 @@ pub mod driver {
     pub use crate::cluster::metadata::join::MeetError;
     pub use crate::cluster::metadata::majority::NoMajority;
     pub use crate::cluster::metadata::propose::{GiveError, ProposeError};
-    pub use crate::cluster::metadata::shared::{Rules, View};
+    pub use crate::cluster::metadata::view::{Rules, View};
 }
 
 /// Places at which a test can stop or kill the process.

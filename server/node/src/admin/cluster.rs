@@ -111,7 +111,7 @@ pub(crate) fn read(query: Query, call: Call<'_>, is_tls: bool, reply: &mut Reply
         query,
         Query::Nodes | Query::Shards | Query::Replicas | Query::Links | Query::CountFailureReports
     ) {
-        call.handle.refresh_peers();
+        call.handle.shared.members.probes.refresh();
     }
     let observed = || call.handle.observed(&view);
     let shown = || topology.with_client_ports(is_tls);

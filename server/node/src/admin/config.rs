@@ -147,7 +147,7 @@ pub(super) fn prepare(
         node.tls.install(context);
     }
     if let Some((cluster, auth)) = node.cluster.as_ref().zip(auth) {
-        cluster.set_auth(auth);
+        cluster.shared.peers.credentials.set_options(auth);
     }
     Ok(())
 }
@@ -170,9 +170,9 @@ pub(super) fn apply(node: &Node) {
     node.freeing.wake();
     node.pubsub.set_classes(settings.notice_classes);
     if let Some(cluster) = &node.cluster {
-        cluster.set_announce(cluster_announce(&settings));
-        cluster.set_options(member_options(&node.config));
-        cluster.set_rules(cluster_rules(&settings));
+        cluster.shared.members.announce.change(cluster_announce(&settings));
+        cluster.shared.views.set_options(member_options(&node.config));
+        cluster.shared.set_rules(cluster_rules(&settings));
     }
 }
 

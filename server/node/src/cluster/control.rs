@@ -41,11 +41,13 @@ use self::service::ClusterPort;
 use super::metadata::announce::{Announce, Announced, InvalidAnnounce, LOOPBACK};
 use super::metadata::driver::{self, Driver, Fatal};
 use super::metadata::migration::{planner, progress};
+use super::metadata::propose::Proposer;
+use super::metadata::raft::EVENTS_MAX;
 use super::metadata::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
-use super::metadata::shared::{EVENTS_MAX, Event, MemberOptions, Rules, Shared, Surroundings, View};
 use super::metadata::{
-    broadcast, duplicates, follow, gates, health, identity, import_marks, layout, majority, placement,
-    presence, proxy_only, reattach, register, rollback, seeds, upgrade,
+    Event, MemberOptions, Members, Rules, Shared, View, Views, broadcast, duplicates, follow, gates, health,
+    identity, import_marks, layout, majority, placement, presence, proxy_only, reattach, register, rollback,
+    seeds, upgrade,
 };
 use super::replication;
 use super::shard::Replication;
@@ -160,18 +162,11 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let full_coverage = options.rules.require_full_coverage;
     let stored = Arc::clone(&topology);
     let view = first_view(&machine, &identity, process, topology, full_coverage, Arc::clone(&replication));
-    let surroundings = Surroundings {
-        peers,
-        runtime: runtime.handle().clone(),
-        announce,
-        rules: options.rules,
-        options: options.member,
-        layout: layout::NodeLayout::new(&options.engine, &options.effects),
-        pubsub: options.pubsub,
-        users: options.users,
-        replication: Arc::clone(&replication),
-    };
-    let shared = Arc::new(Shared::new(view, sender, surroundings, clock::seed()?));
+    let views = Views::new(view, options.rules, options.member);
+    let members = Arc::new(Members::new(views, sender, Arc::clone(&peers), announce));
+    let layout = layout::NodeLayout::new(&options.engine, &options.effects);
+    let proposer = Arc::new(Proposer::new(Arc::clone(&members), layout, clock::seed()?));
+    let shared = Arc::new(Shared::new(proposer, runtime.handle().clone(), options.pubsub, options.users));
     let gates = gates::Gates::new(Arc::clone(&options.engine), Arc::clone(&options.effects), replication)?;
     let gates = Arc::new(Mutex::new(gates));
     let driver = Driver {
@@ -183,7 +178,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
         machine,
         followed,
         pending_join: pending_join.clone(),
-        outbox: Outbox::new(runtime.handle().clone(), Arc::clone(&shared.peers), Arc::clone(&shared) as _),
+        outbox: Outbox::new(runtime.handle().clone(), peers, members),
         gates: Arc::clone(&gates),
         heartbeats: Default::default(),
         confirms_majority: false,
@@ -205,7 +200,7 @@ pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let port = ClusterPort { sockets: options.sockets, tls: options.tls }.open(&shared)?;
     let serve_port = port.serve(Arc::clone(&shared));
     let copies = replication::driver::start(Arc::clone(&shared), held, serve_port, replication_events)?;
-    Ok(Control { handle: MetadataHandle { shared }, thread, copies, runtime, stored })
+    Ok(Control { handle: MetadataHandle::new(&shared), thread, copies, runtime, stored })
 }
 
 fn load_or_found(
@@ -266,35 +261,35 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     let runtime = &shared.runtime;
     // Before anybody is answered: a node that seems to look for no cluster is joined, and two that are joined at a time stay
     // two clusters.
-    shared.set_will_join(!seeds.is_empty());
+    shared.membership.set_will_join(!seeds.is_empty());
     if !seeds.is_empty() && shared.view().topology.assigned() == 0 {
-        shared.founding.begin();
+        shared.membership.founding.begin();
     }
     layout::found_alone(shared, seeds.len());
     // Boxed, so that the runtime's task code is compiled once for all of them.
-    runtime.spawn(duplicates::check_at_startup(Arc::clone(shared)).boxed());
+    runtime.spawn(duplicates::check_at_startup(Arc::clone(&shared.members)).boxed());
     runtime.spawn(register::announce(Arc::clone(shared)).boxed());
-    runtime.spawn(register::be_witness(Arc::clone(shared)).boxed());
+    runtime.spawn(register::be_witness(Arc::clone(&shared.proposer)).boxed());
     runtime.spawn(register::share_policy(Arc::clone(shared)).boxed());
     runtime.spawn(seeds::share_rebalancing(Arc::clone(shared)).boxed());
-    runtime.spawn(follow::follow(Arc::clone(shared), None).boxed());
-    runtime.spawn(follow::follow_leader(Arc::clone(shared)).boxed());
-    runtime.spawn(rollback::compare_with_leaders(Arc::clone(shared)).boxed());
-    runtime.spawn(presence::look(Arc::clone(shared)).boxed());
-    runtime.spawn(majority::log_losses(Arc::clone(shared)).boxed());
+    runtime.spawn(follow::follow(Arc::clone(&shared.members), None).boxed());
+    runtime.spawn(follow::follow_leader(Arc::clone(&shared.members)).boxed());
+    runtime.spawn(rollback::compare_with_leaders(Arc::clone(&shared.members)).boxed());
+    runtime.spawn(presence::look(Arc::clone(&shared.members)).boxed());
+    runtime.spawn(majority::log_losses(Arc::clone(&shared.members)).boxed());
     runtime.spawn(upgrade::raise_version(Arc::clone(shared)).boxed());
-    runtime.spawn(placement::publish_profile(Arc::clone(shared)).boxed());
+    runtime.spawn(placement::publish_profile(Arc::clone(&shared.proposer)).boxed());
     runtime.spawn(placement::spread_replicas(Arc::clone(shared)).boxed());
     runtime.spawn(health::declare(Arc::clone(shared)).boxed());
     runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
     runtime.spawn(reattach::run(Arc::clone(shared)).boxed());
     runtime.spawn(progress::watch(Arc::clone(shared)).boxed());
     runtime.spawn(planner::plan(Arc::clone(shared)).boxed());
-    runtime.spawn(MetadataHandle { shared: Arc::clone(shared) }.reconcile().boxed());
+    runtime.spawn(MetadataHandle::new(shared).reconcile().boxed());
     runtime.spawn(replication::failover::beat(Arc::clone(shared)).boxed());
     runtime.spawn(replication::lease::clear_former_timeouts(Arc::clone(shared)).boxed());
     if let Some(target) = pending_join.as_deref().and_then(PeerAddress::parse) {
-        shared.resume_join(target);
+        runtime.spawn(Arc::clone(&shared.membership).resume_join(target).boxed());
     }
     if !seeds.is_empty() {
         runtime.spawn(seeds::use_seeds(Arc::clone(shared), seeds).boxed());
@@ -304,20 +299,20 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
 /// Starts the tasks of a proxy-only node, which probes nobody and never leads.
 fn start_proxy_only(shared: &Arc<Shared>, seeds: Vec<PeerAddress>) {
     let runtime = &shared.runtime;
-    shared.set_will_join(true);
+    shared.membership.set_will_join(true);
     runtime.spawn(proxy_only::stay_joined(Arc::clone(shared), seeds).boxed());
     // A single source could be the primary that has frozen, and would delay the news of its successor.
     for parity in [0, 1] {
-        runtime.spawn(follow::follow(Arc::clone(shared), Some(parity)).boxed());
+        runtime.spawn(follow::follow(Arc::clone(&shared.members), Some(parity)).boxed());
     }
     runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
-    let handle = MetadataHandle { shared: Arc::clone(shared) };
+    let handle = MetadataHandle::new(shared);
     let become_ready = async move {
-        handle.shared.until(|view| view.is_proxy_node().then_some(())).await;
+        handle.shared.views.until(|view| view.is_proxy_node().then_some(())).await;
         // Members send messages only to the nodes that they know. Asking all proxy-only nodes too would be quadratic.
         handle.await_nodes(false).await;
-        handle.shared.set_will_join(false);
-        handle.shared.wake_subscribers();
+        handle.shared.membership.set_will_join(false);
+        handle.shared.views.wake_subscribers();
     };
     runtime.spawn(become_ready.boxed());
 }
@@ -357,7 +352,7 @@ impl Control {
             tracing::error!("The replication thread panicked");
         }
         // If the queue is full, the thread ends with the process.
-        if self.handle.shared.tell(Event::Stop).is_ok() {
+        if self.handle.shared.raft.tell(Event::Stop).is_ok() {
             let _ = self.thread.join();
         }
         self.runtime.shutdown_background();
@@ -704,7 +699,7 @@ mod tests {
     /// Waits until the `watcher` is told of a leader that runs and leads; which of the nodes that is. No view announces it.
     async fn told_leader(nodes: &[Member], watcher: &MetadataHandle) -> usize {
         let is_told = |node: &Member| {
-            let told = watcher.shared.presumed_leader(&watcher.view()).map(|leader| leader.id);
+            let told = watcher.shared.raft.presumed_leader(&watcher.view()).map(|leader| leader.id);
             let view = node.control.as_ref().map(|control| control.handle().view());
             view.is_some_and(|view| view.leads && Some(view.me) == told)
         };

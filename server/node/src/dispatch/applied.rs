@@ -113,10 +113,8 @@ impl Batch<'_> {
             match filled {
                 Filled::More => {}
                 Filled::Incomplete { end } => {
-                    consumed(
-                        &buffer[*start..end],
-                        self.session.multi.queue.is_none().then_some(self.session.db),
-                    );
+                    let db = self.session.multi.queue.is_none().then_some(self.session.db);
+                    consumed(&buffer[*start..end], db);
                     *start = end;
                     break;
                 }

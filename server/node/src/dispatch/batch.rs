@@ -67,10 +67,8 @@ impl<'a> Batch<'a> {
         batch.env.status = Status::of(node, batch.env.view.as_deref(), settings, batch.session);
         batch.env.replies_max = pushes::most(&settings.output_limits, batch.session.client.class());
         batch.env.is_replica = node.engine.is_passive();
-        batch.charged_from = thread
-            .scheduler
-            .begin(batch.session.auth.login(), batch.tally.started)
-            .then_some(batch.tally.started);
+        let is_charged = thread.scheduler.begin(batch.session.auth.login(), batch.tally.started);
+        batch.charged_from = is_charged.then_some(batch.tally.started);
         batch
     }
 

@@ -5,7 +5,7 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::status::Status;
 use super::thread::{EngineSide, Thread};
-use crate::cluster::metadata::shared::ViewGuard;
+use crate::cluster::metadata::view::ViewGuard;
 use crate::state::session::Session;
 
 pub(super) struct Env<'a> {

@@ -16,7 +16,7 @@ use super::ledger::{Deed, Held};
 use super::runner::Runner;
 use super::status::Status;
 use crate::admin::Flow;
-use crate::cluster::metadata::shared::ViewGuard;
+use crate::cluster::metadata::view::ViewGuard;
 use crate::effects::tap::Gathered;
 use crate::state::queue::Queued;
 use crate::state::session::Session;

@@ -20,12 +20,9 @@ pub(super) fn check_epoch(session: &mut Session, ledger: &Ledger) {
 /// Precedes a request's effects. Returns whether it is stamped.
 #[inline]
 pub(super) fn begin(thread: &Thread, session: &Session) -> bool {
-    session
-        .forwarded
-        .stamped
-        .active()
-        .map(|attempt| thread.tap.set_running(Some(attempt.recorder.started())))
-        .is_some()
+    let Some(attempt) = session.forwarded.stamped.active() else { return false };
+    thread.tap.set_running(Some(attempt.recorder.started()));
+    true
 }
 
 /// Follows them, under the request's locks.

@@ -23,7 +23,7 @@ use super::refusal::Refusal;
 use super::thread::{EngineSide, Thread};
 use crate::admin::{Deferral, Flow, pubsub};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::state::Node;
 use crate::state::queue::{NO_SLOT, Queue};
 use crate::state::redirect::Redirector;

@@ -4,7 +4,7 @@ use nuthatch_config::Settings;
 
 use super::refusal::Refusal;
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::state::Node;
 use crate::state::session::Session;
 

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::clients::users::MEMCACHED_USER;
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::state::Node;
 use crate::sys::timer;
 

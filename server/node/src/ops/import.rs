@@ -24,9 +24,9 @@ use nuthatch_proto::ids::ShardId;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::View;
 use crate::cluster::metadata::import_marks::unmark;
 use crate::cluster::metadata::propose::ProposeError;
-use crate::cluster::metadata::shared::View;
 use crate::cluster::shard::reign::UNCERTAIN;
 use crate::effects::log::EffectLog;
 use crate::state::Node;

@@ -11,7 +11,7 @@ use nuthatch_cluster::topology::{Layout, Shard};
 
 use super::indexes;
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::state::Node;
 use crate::state::shutdown::Stage;
 use crate::sys::headroom;

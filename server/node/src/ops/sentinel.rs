@@ -47,7 +47,7 @@ pub(crate) fn describe_in_any_role(node: &Node, tls: bool) -> Result<Service, No
     if view.topology.layout() == Layout::Single {
         context.unreadable = view.topology.nodes().map(|member| member.id).filter(is_unreadable).collect();
     }
-    cluster.refresh_peers();
+    cluster.shared.members.probes.refresh();
     Service::new(&view.topology, &cluster.observed(&view), context)
 }
 

@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::state::Node;
 use crate::sys::clock;

@@ -12,7 +12,7 @@ use tokio::time::sleep_until;
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::net::balancer::Balancer;
 use crate::net::io_thread::IoThread;
 use crate::ops::clock::Watcher;
@@ -117,8 +117,8 @@ pub(crate) async fn watch(node: &Arc<Node>, threads: &[IoThread]) {
 /// Logs a change of CLUSTER INFO's `cluster_state`, in Redis's words, for which scripts wait. Returns whether it is ok.
 fn tell_cluster_state(cluster: &MetadataHandle, was_ok: bool) -> bool {
     let view = cluster.view();
-    let is_ok =
-        view.standing.is_cluster_ok(&view.topology, cluster.contact(&view)) && !cluster.is_starting(&view);
+    let is_ok = view.standing.is_cluster_ok(&view.topology, cluster.shared.raft.contact(&view))
+        && !cluster.is_starting(&view);
     if is_ok != was_ok {
         tracing::info!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" });
     }

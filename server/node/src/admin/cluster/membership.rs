@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::words::{self, is, text};
 use super::{Call, Refusal, make, slots};
 use crate::admin::SYNTAX_ERROR;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 
 /// How often it is looked whether a node that was forgotten has begun anew,
 const LOOKS: u32 = 100;
@@ -106,7 +106,7 @@ async fn detach(call: &Call<'_>, view: &View) -> Result<(), Refusal> {
 /// FAILOVER. There is no taking over without the others' consent, so TAKEOVER is FORCE.
 pub(super) async fn failover(call: &Call<'_>) -> Result<(), Refusal> {
     let force = words::failover(call.args)?;
-    call.handle.take_over(force).await.map_err(|error| match call.handle.missing_majority() {
+    call.handle.take_over(force).await.map_err(|error| match call.handle.shared.members.missing_majority() {
         Some(missing) => format!("{error}. {missing}"),
         None => error.to_string(),
     })

@@ -101,7 +101,7 @@ pub(super) async fn cancel(call: &Call<'_>) -> Result<(), Refusal> {
     let abort =
         |one: &Migration| TopologyChange::AbortMigration { id: one.id, reason: AbortReason::Cancelled };
     let ends = || call.handle.topology().pending().filter(leaving).map(abort).collect::<Vec<_>>();
-    Slot::all().for_each(|slot| call.handle.promise(slot, None));
+    Slot::all().for_each(|slot| call.handle.shared.moves.promise(slot, None));
     // Between two units of a rebalance, or while others have their turn, none may leave here.
     let is_planned = || !rebalance::goal(&view.topology, Scope::All).is_empty();
     if ends().is_empty() && !(Scope::agreed(&view.topology) == Scope::All && is_planned()) {

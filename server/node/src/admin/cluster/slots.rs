@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use super::words::{self, SlotAction, text};
 use super::{Call, Refusal, make, shares};
+use crate::cluster::metadata::View;
 use crate::cluster::metadata::migration::moving::{self, owner};
 use crate::cluster::metadata::propose::GiveError;
-use crate::cluster::metadata::shared::View;
 use crate::sys::mutation::is_broken;
 
 /// How much later than another node this one may hear of a change.
@@ -60,7 +60,7 @@ pub(super) fn get_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(
 /// Whether GETKEYSINSLOT has to wait: who asks for the keys of a slot that is moving wants to move them.
 pub(super) fn is_leaving(call: &Call<'_>) -> bool {
     let slot = words::integer(call.args.at(2)).ok().and_then(words::slot_of);
-    slot.is_some_and(|slot| call.handle.is_leaving(slot))
+    slot.is_some_and(|slot| call.handle.shared.moves.is_leaving(slot))
 }
 
 /// GETKEYSINSLOT of a slot that is moving, when it has.
@@ -141,8 +141,8 @@ fn keeps_copy(topology: &Topology, slot: Slot, node: NodeId) -> bool {
 
 /// Has a slot of this node begin to go to that one, and stands by that unless it is refused.
 async fn promise(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<(), Refusal> {
-    call.handle.promise(slot, Some(to));
-    begin(call, slot, to).await.inspect_err(|_| call.handle.promise(slot, None))
+    call.handle.shared.moves.promise(slot, Some(to));
+    begin(call, slot, to).await.inspect_err(|_| call.handle.shared.moves.promise(slot, None))
 }
 
 /// Has a slot of this node go to that one: at once if it has no keys, and the other none either.
@@ -186,7 +186,7 @@ async fn await_receipts(call: &Call<'_>, slot: Slot) {
 
 /// SETSLOT STABLE: the slot does not go after all. One that moves with others does.
 async fn stay(call: &Call<'_>, slot: Slot) -> Result<(), Refusal> {
-    call.handle.promise(slot, None);
+    call.handle.shared.moves.promise(slot, None);
     let topology = call.handle.topology();
     let alone = topology.pending().find(|migration| migration.slots == [SlotRange::single(slot)]);
     match alone {
@@ -231,10 +231,13 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
 /// Whether a slot of this node is moving. One without keys begins to, if it goes back to where a copy is kept.
 async fn moves(call: &Call<'_>, slot: Slot, to: NodeId) -> Result<bool, Refusal> {
     let is_empty = || call.count_keys(slot) == 0;
-    if !call.handle.is_leaving(slot) && is_empty() && keeps_copy(&call.handle.topology(), slot, to) {
+    if !call.handle.shared.moves.is_leaving(slot)
+        && is_empty()
+        && keeps_copy(&call.handle.topology(), slot, to)
+    {
         promise(call, slot, to).await?;
     }
-    Ok(call.handle.is_leaving(slot))
+    Ok(call.handle.shared.moves.is_leaving(slot))
 }
 
 fn owner_of(call: &Call<'_>, slot: Slot) -> Option<NodeId> {

@@ -13,7 +13,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use super::words::{self, SlotAction};
 use super::{Change, Refusal};
 use crate::admin::{self, Deferral, Flow};
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::clock;

@@ -10,7 +10,6 @@ use nuthatch_proto::internal::command_table::lookup;
 use super::{Page, Source, system};
 use crate::clients::Limit;
 use crate::clients::pubsub::Kind;
-use crate::cluster::control::MetadataHandle;
 use crate::telemetry::acl_log::Reason;
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::counters::Sums;
@@ -21,7 +20,7 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
     let (telemetry, pubsub) = (&source.node.telemetry, &source.node.pubsub);
     let (sums, rates) = (telemetry.sums(), telemetry.rates());
     let (received, rejected) = telemetry.connections();
-    let dropped = source.node.cluster.as_ref().map_or(0, MetadataHandle::publications_dropped);
+    let dropped = source.node.cluster.as_ref().map_or(0, |cluster| cluster.broadcast().dropped());
     let (full_syncs, partial_syncs) = source.node.effects.feed.syncs();
     let disconnected = |limit| source.node.clients.budget.disconnections(limit);
     let defrag = source.node.freeing.control.defrag.progress();

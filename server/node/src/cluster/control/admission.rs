@@ -111,7 +111,7 @@ impl Interceptor for Admission {
             && verdict != Err(Refusal::Secret)
             && let Some(remote) = caller.and_then(|caller| caller.remote)
         {
-            self.shared.founding.note_call(remote.ip());
+            self.shared.membership.founding.note_call(remote.ip());
         }
         match verdict {
             Ok(()) => Ok(request),

@@ -32,10 +32,10 @@ impl MetadataHandle {
         let mut probes = JoinSet::new();
         let nodes = view.topology.nodes().chain(view.topology.proxy_nodes().filter(|_| with_proxy_nodes));
         for node in nodes.filter(|node| node.id != view.me && node.state != NodeState::Failed) {
-            let shared = Arc::clone(&self.shared);
-            let address = shared.address_of(node);
+            let members = Arc::clone(&self.shared.members);
+            let address = members.address_of(node);
             let caught_up = async move {
-                while shared.probe_member(&address).await.is_ok_and(is_behind) {
+                while members.probe_member(&address).await.is_ok_and(is_behind) {
                     sleep(POLL).await;
                 }
             };
@@ -52,15 +52,11 @@ impl MetadataHandle {
         let group = view.topology.group();
         let mut probes = JoinSet::new();
         for node in voters.clone().filter(|node| node.id != view.me) {
-            let shared = Arc::clone(&self.shared);
-            let address = shared.address_of(node);
+            let members = Arc::clone(&self.shared.members);
+            let address = members.address_of(node);
             let changed = async move {
-                shared
-                    .probe_member(&address)
-                    .await
-                    .ok()
-                    .filter(|answer| answer.group_id[..] == group.0)?
-                    .changed
+                let answer = members.probe_member(&address).await.ok()?;
+                answer.changed.filter(|_| answer.group_id[..] == group.0)
             };
             probes.spawn_on(changed, &self.shared.runtime);
         }
@@ -76,7 +72,7 @@ impl MetadataHandle {
                     newest = newest.max(LogIndex(changed));
                 }
             }
-            self.shared.await_applied(newest).await;
+            self.shared.views.await_applied(newest).await;
         };
         let _ = timeout(TIMEOUT, caught_up).await;
         // HTTP/2 closes a connection on which many calls are cancelled.

@@ -12,8 +12,9 @@ use nuthatch_cluster::topology::Topology;
 use tokio::time::{Instant, sleep};
 
 use super::MetadataHandle;
-use crate::cluster::metadata::propose::{DISMISSAL, ProposeError};
-use crate::cluster::metadata::shared::Shared;
+use crate::cluster::metadata::Members;
+use crate::cluster::metadata::membership::DISMISSAL;
+use crate::cluster::metadata::propose::ProposeError;
 use crate::transport::outbox::Reports;
 
 /// Between two looks.
@@ -24,7 +25,7 @@ impl MetadataHandle {
     pub(crate) async fn await_departures(&self, before: Arc<Topology>) -> Result<(), ProposeError> {
         let (shared, begun) = (Arc::clone(&self.shared), Instant::now());
         let waiting = async move {
-            while is_any_needed(&shared, &before).await {
+            while is_any_needed(&shared.members, &before).await {
                 if begun.elapsed() >= DISMISSAL {
                     return Err(ProposeError::VoteNeeded);
                 }
@@ -36,12 +37,12 @@ impl MetadataHandle {
     }
 }
 
-async fn is_any_needed(shared: &Shared, before: &Topology) -> bool {
-    let topology = Arc::clone(&shared.view().topology);
+async fn is_any_needed(members: &Members, before: &Topology) -> bool {
+    let topology = Arc::clone(&members.views.get().topology);
     for &voter in topology.departing() {
-        let known = before.node_by_raft_id(voter).map(|node| shared.address_of(node));
-        let Some(address) = known.or_else(|| shared.address(voter)) else { continue };
-        let Ok(answer) = shared.probe(&address).await else { continue };
+        let known = before.node_by_raft_id(voter).map(|node| members.address_of(node));
+        let Some(address) = known.or_else(|| members.address(voter)) else { continue };
+        let Ok(answer) = members.probe(&address).await else { continue };
         // A replacement may have joined at the same address.
         let is_member = topology.nodes().any(|node| answer.node_id[..] == node.id.0);
         if answer.group_id[..] == topology.group().0 && !is_member {

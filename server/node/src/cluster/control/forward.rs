@@ -11,14 +11,13 @@ use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::forwarding::{Frame, Hello};
 use nuthatch_proto::internal::rpc::AnnounceFailoverRequest;
 use subtle::ConstantTimeEq;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 
 use super::MetadataHandle;
 use super::admission::Admission;
-use crate::cluster::metadata::heartbeats::{HANDSHAKE_TIMEOUT, METADATA_THREAD};
-use crate::cluster::metadata::shared::{Event, Shared};
+use crate::cluster::metadata::heartbeats::{HANDSHAKE_TIMEOUT, METADATA_THREAD, open_link};
+use crate::cluster::metadata::{Event, Shared};
 use crate::transport::credentials::Presented;
 use crate::transport::direct::{Line, LinkId, Reader, Writer};
 use crate::transport::incoming::Connections;
@@ -44,25 +43,15 @@ async fn accept(mut line: Line, admission: Admission, shared: Arc<Shared>) -> Op
         line.writer.put(Frame::default());
         line.writer.flush().await.ok()?;
         let member = view.topology.node(entry)?.raft_id;
-        return shared.tell(Event::HeartbeatLink(member, Box::new((line.reader, line.writer)))).ok();
+        return shared.raft.tell(Event::HeartbeatLink(member, Box::new((line.reader, line.writer)))).ok();
     }
     let link = LinkId { entry, thread: hello.thread.try_into().ok()? };
-    // A link goes to the thread of its predecessor, so that the two never run commands at the same time.
-    let threads = shared.io_threads.lock().clone();
-    let index = (usize::from(entry.0[0]) + usize::from(link.thread)).checked_rem(threads.len())?;
-    threads[index].send((link, line)).await.ok()
+    shared.forwarding.assign(link, line).await
 }
 
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl MetadataHandle {
-    /// The links that the calling IO thread is to serve.
-    pub(crate) fn accept_links(&self) -> mpsc::Receiver<(LinkId, Line)> {
-        let (sender, links) = mpsc::channel(1);
-        self.shared.io_threads.lock().push(sender);
-        links
-    }
-
     /// Tells the other nodes with a proxy port that this one holds requests for a failover. Nothing waits for their answers.
     pub(crate) fn announce_failover(&self) {
         let view = self.view();
@@ -75,7 +64,7 @@ impl MetadataHandle {
                 continue;
             }
             let shared = Arc::clone(&self.shared);
-            let address = shared.address_of(node);
+            let address = shared.members.address_of(node);
             let request = AnnounceFailoverRequest { group_id: view.topology.group().0.to_vec().into() };
             self.shared.runtime.spawn(async move {
                 let call = shared.peers.call(&address, ANNOUNCE_TIMEOUT, |mut client| async move {
@@ -89,6 +78,6 @@ impl MetadataHandle {
     /// Opens a link. When this returns, the owner runs nothing more from the thread's previous one.
     pub(crate) async fn open_link(&self, link: LinkId, to: NodeId) -> io::Result<((Reader, Writer), Frame)> {
         let address = (&self.topology().node(to).ok_or(io::ErrorKind::NotFound)?.address).into();
-        self.shared.open_link((link.entry, link.thread.into()), to, &address).await
+        open_link(&self.shared.peers, (link.entry, link.thread.into()), to, &address).await
     }
 }

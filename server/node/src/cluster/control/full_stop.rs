@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::MetadataHandle;
-use crate::cluster::metadata::shared::Shared;
+use crate::cluster::metadata::Members;
 use crate::cluster::metadata::stop_notices::StopState;
 
 const POLL: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ const RESTART_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 impl MetadataHandle {
     /// From now on, this node's probes and answers say that it exits.
     pub(crate) fn mark_exiting(&self) {
-        self.shared.stop_notices.set_own(StopState::Exiting);
+        self.shared.members.stop_notices.set_own(StopState::Exiting);
     }
 
     /// Marks this node as exiting if the cluster can spare it. Otherwise it returns why not.
@@ -52,7 +52,7 @@ impl MetadataHandle {
                 reason_to_stay_without(&self.view().topology, view.me, &Vec::from_iter(members.into_keys()));
         }
         let Some(reason) = reason else { return Ok(()) };
-        self.shared.stop_notices.set_own(StopState::Waiting);
+        self.shared.members.stop_notices.set_own(StopState::Waiting);
         Err(reason)
     }
 
@@ -92,7 +92,8 @@ impl MetadataHandle {
                     tracing::info!(
                         "All remaining members were told to stop; waiting briefly for any that restart"
                     );
-                    sleep_until(began + self.shared.rules().node_timeout.min(RESTART_TIMEOUT_MAX)).await;
+                    sleep_until(began + self.shared.views.rules().node_timeout.min(RESTART_TIMEOUT_MAX))
+                        .await;
                 }
                 ClusterStatus::Running(member) => {
                     tracing::info!(%member, "Still serving: another member was not told to stop");
@@ -128,7 +129,8 @@ impl MetadataHandle {
         for node in view.topology.nodes().filter(|node| node.id != view.me && is_wanted(node)) {
             let shared = Arc::clone(&self.shared);
             let node = node.clone();
-            probes.spawn_on(async move { (node.id, probe(&shared, &node).await) }, &self.shared.runtime);
+            let status = async move { (node.id, probe(&shared.members, &node).await) };
+            probes.spawn_on(status, &self.shared.runtime);
         }
         let mut members = BTreeMap::new();
         while let Some(result) = probes.join_next().await {
@@ -138,20 +140,20 @@ impl MetadataHandle {
     }
 }
 
-async fn probe(shared: &Shared, node: &Node) -> MemberStatus {
-    let answer = shared.probe_member(&shared.address_of(node)).await;
-    let topology = &shared.view().topology;
+async fn probe(members: &Members, node: &Node) -> MemberStatus {
+    let answer = members.probe_member(&members.address_of(node)).await;
+    let topology = &members.views.get().topology;
     match answer {
         Ok(answer) if answer.node_id[..] == node.id.0 && answer.group_id[..] == topology.group().0 => {
             if answer.stopping {
-                shared.stop_notices.insert(topology, node.id);
+                members.stop_notices.insert(topology, node.id);
                 if answer.exiting { MemberStatus::Exiting } else { MemberStatus::Stopping }
             } else {
-                shared.stop_notices.remove(node.id);
+                members.stop_notices.remove(node.id);
                 MemberStatus::Running
             }
         }
-        _ if shared.stop_notices.contains(node) => MemberStatus::Exiting,
+        _ if members.stop_notices.contains(node) => MemberStatus::Exiting,
         Err(error) if !error.is_connection_refused() => MemberStatus::Silent,
         Ok(_) | Err(_) => MemberStatus::Exited,
     }

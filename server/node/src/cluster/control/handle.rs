@@ -12,51 +12,62 @@ use nuthatch_cluster::rebalance::Unit;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Grant, Shard, Topology};
 use nuthatch_cluster::views::{Link, LocalView};
-use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
+use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-use crate::cluster::metadata::announce::Announce;
 use crate::cluster::metadata::broadcast::Broadcast;
 use crate::cluster::metadata::join::MeetError;
-use crate::cluster::metadata::majority::NoMajority;
 use crate::cluster::metadata::migration::moving::MoveError;
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::cluster::metadata::migration::units::SlotSizes;
 use crate::cluster::metadata::presence::ask;
 use crate::cluster::metadata::propose::{GiveError, ProposeError};
-use crate::cluster::metadata::proxy_only;
-use crate::cluster::metadata::reattach::{Attached, Attachment};
-use crate::cluster::metadata::shared::{MemberOptions, Rules, Shared, View, ViewGuard};
+use crate::cluster::metadata::view::ViewGuard;
+use crate::cluster::metadata::{Shared, View, Views, proxy_only};
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
-use crate::transport::credentials::AuthOptions;
 use crate::transport::peers::PeerAddress;
 
 /// What the node sees of the control plane; cheap to clone.
 #[derive(Clone)]
 pub struct MetadataHandle {
-    pub(super) shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
+    /// Every batch of requests reads the view, and saves an indirection here.
+    views: Arc<Views>,
 }
 
 impl MetadataHandle {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
+        Self { shared: Arc::clone(shared), views: Arc::clone(&shared.views) }
+    }
+
+    /// Runs work on the control plane's runtime.
+    fn spawn<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Arc<Shared>) -> F,
+    ) -> JoinHandle<F::Output> {
+        self.shared.runtime.spawn(work(Arc::clone(&self.shared)))
+    }
+
     /// The newest view. Take it once for what belongs together.
     #[must_use]
     pub fn view(&self) -> Arc<View> {
-        self.shared.view()
+        self.views.get()
     }
 
     /// The newest view, for the path of a request.
     #[inline]
     pub(crate) fn borrow_view(&self) -> ViewGuard {
-        self.shared.borrow_view()
+        self.views.guard()
     }
 
     /// The newest topology.
     #[must_use]
     pub fn topology(&self) -> Arc<Topology> {
-        Arc::clone(&self.shared.view().topology)
+        Arc::clone(&self.views.get().topology)
     }
 
     /// What this node observes of the cluster itself, for the CLUSTER commands; `view` is the one they answer from.
@@ -64,8 +75,9 @@ impl MetadataHandle {
     pub fn observed(&self, view: &View) -> LocalView {
         let shared = &self.shared;
         let others = view.topology.nodes().filter(|node| node.id != view.me);
-        let mut peers = shared.presence.peers(others, clock::now(), shared.rules().node_timeout);
-        for (node, created) in shared.callers.named() {
+        let mut peers =
+            shared.members.presence.peers(others, clock::now(), shared.views.rules().node_timeout);
+        for (node, created) in shared.members.callers.named() {
             if let Some(peer) = peers.get_mut(&node) {
                 let buffers = Link {
                     outgoing: false,
@@ -76,19 +88,20 @@ impl MetadataHandle {
                 peer.links.push(buffers);
             }
         }
+        let contact = shared.raft.contact(view);
         let leader = match shared.is_proxy_only {
-            true => shared.presumed_leader(view).filter(|_| shared.contact(view) == MetadataContact::Valid),
+            true => shared.raft.presumed_leader(view).filter(|_| contact == MetadataContact::Valid),
             false => view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)),
         };
         LocalView {
             leader: leader.map(|node| node.id),
             peers,
-            messages_sent: shared.counts.sent.load(Ordering::Relaxed),
-            messages_received: shared.counts.received.load(Ordering::Relaxed),
+            messages_sent: shared.raft.messages_sent.load(Ordering::Relaxed),
+            messages_received: shared.raft.messages_received.load(Ordering::Relaxed),
             replication_offset: shared.replication.offset(),
             is_starting: self.is_starting(view),
-            lacks_majority: shared.missing_majority().is_some(),
-            ..LocalView::new(view.standing, shared.contact(view))
+            lacks_majority: shared.members.missing_majority().is_some(),
+            ..LocalView::new(view.standing, contact)
         }
     }
 
@@ -97,14 +110,9 @@ impl MetadataHandle {
         !self.shared.replication.has_started() && Slot::all().any(|slot| view.served.has(slot))
     }
 
-    /// Has the other members probed soon, for a client that looks at their state.
-    pub(crate) fn refresh_peers(&self) {
-        self.shared.probes.refresh();
-    }
-
     /// Whether this node is still looking for a cluster to join.
     pub(crate) fn will_join(&self) -> bool {
-        self.shared.will_join()
+        self.shared.membership.will_join()
     }
 
     pub(crate) fn is_proxy_only(&self) -> bool {
@@ -116,40 +124,25 @@ impl MetadataHandle {
         &self.shared.replication
     }
 
-    /// Whether a slot of this node is about to go to another one.
-    pub(crate) fn is_leaving(&self, slot: Slot) -> bool {
-        self.shared.is_leaving(slot)
-    }
-
-    /// A slot of this node is to go to that one, or stays: what [`MetadataHandle::await_move`] goes by.
-    pub(crate) fn promise(&self, slot: Slot, to: Option<NodeId>) {
-        match to {
-            Some(to) => self.shared.promises.make(slot, to),
-            None => self.shared.promises.forget(slot),
-        }
-    }
-
     /// Has slots begin to move; afterwards that is applied on this node.
     ///
     /// # Errors
     /// As [`MetadataHandle::propose`].
     pub(crate) async fn begin_moves(&self, changes: Vec<TopologyChange>) -> Result<(), ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.begin_moves(changes).await });
+        let task = self.spawn(move |shared| async move { shared.moves.begin_moves(changes).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))
     }
 
     /// Merges units that have little data.
     pub(crate) async fn merge_units(&self, units: Vec<Unit>) -> Vec<Unit> {
-        let shared = Arc::clone(&self.shared);
         let asked = units.clone();
-        let sizes = self.shared.runtime.spawn(async move { SlotSizes::ask(&shared, &asked).await });
+        let sizes = self.spawn(move |shared| async move { SlotSizes::ask(&shared.members, &asked).await });
         sizes.await.unwrap_or_default().merge(units)
     }
 
     /// The keys of this node were removed: slots that are about to come or to go stay where they are. Nobody waits for that.
     pub(crate) fn give_up_moves(&self) {
-        self.shared.give_up_moves();
+        self.shared.moves.give_up_moves(&self.shared.runtime);
     }
 
     /// Waits until a slot that is about to go to another node is gone, or stays.
@@ -157,8 +150,7 @@ impl MetadataHandle {
     /// # Errors
     /// If it was to go, and does not.
     pub(crate) async fn await_move(&self, slot: Slot) -> Result<(), MoveError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.await_move(slot).await });
+        let task = self.spawn(move |shared| async move { shared.moves.await_move(slot).await });
         task.await.unwrap_or(Err(MoveError::Refused(ProposeError::Unavailable)))
     }
 
@@ -177,36 +169,6 @@ impl MetadataHandle {
         &self.shared.migrations
     }
 
-    /// Has others reach this node elsewhere from now on.
-    pub(crate) fn set_announce(&self, announce: Announce) {
-        self.shared.announce.change(announce);
-    }
-
-    /// Has this node go by other rules from now on.
-    pub(crate) fn set_rules(&self, rules: Rules) {
-        self.shared.set_rules(rules);
-    }
-
-    /// Changes what this node presents to other nodes and demands of them.
-    pub(crate) fn set_auth(&self, options: AuthOptions) {
-        self.shared.peers.credentials.set_options(options);
-    }
-
-    /// Changes what this node tells the others about itself.
-    pub(crate) fn set_options(&self, options: MemberOptions) {
-        self.shared.set_options(options);
-    }
-
-    /// Whether too few voters are reachable for any change to be committed.
-    pub(crate) fn missing_majority(&self) -> Option<NoMajority> {
-        self.shared.missing_majority()
-    }
-
-    /// Whether this node hears the metadata group.
-    pub(crate) fn contact(&self, view: &View) -> MetadataContact {
-        self.shared.contact(view)
-    }
-
     /// Moves a slot without keys to another node's shard; afterwards that is applied on this node, its present owner.
     /// `also` is made in the same entry.
     ///
@@ -218,8 +180,7 @@ impl MetadataHandle {
         to: NodeId,
         also: Option<TopologyChange>,
     ) -> Result<(), GiveError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.give_slot(slot, to, also).await });
+        let task = self.spawn(move |shared| async move { shared.proposer.give_slot(slot, to, also).await });
         task.await.unwrap_or(Err(GiveError::Refused(ProposeError::Unavailable)))
     }
 
@@ -228,20 +189,10 @@ impl MetadataHandle {
         &self.shared.broadcast
     }
 
-    /// Records that a proxy client has state at the primary of that epoch.
-    pub(crate) fn attach(&self, epoch: Epoch, kind: Attached) -> Attachment {
-        self.shared.attachments.add(epoch, kind)
-    }
-
-    /// How many published messages did not reach another node, counted for each node.
-    pub(crate) fn publications_dropped(&self) -> u64 {
-        self.shared.broadcast.dropped()
-    }
-
     /// The views as they come.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
-        self.shared.subscribe()
+        self.shared.views.subscribe()
     }
 
     /// Makes these changes, all or none; afterwards they are applied on this node.
@@ -249,15 +200,13 @@ impl MetadataHandle {
     /// # Errors
     /// If the topology's rules refuse them, or nothing was heard in time. The text is the client's error.
     pub(crate) async fn commit(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.propose(changes).await });
+        let task = self.spawn(move |shared| async move { shared.proposer.propose(changes).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))
     }
 
     /// The same, however long it takes: whoever hears of an error knows that nothing is changed later.
     pub(crate) async fn insist(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.insist(changes).await });
+        let task = self.spawn(move |shared| async move { shared.proposer.insist(changes).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))
     }
 
@@ -268,8 +217,7 @@ impl MetadataHandle {
     pub async fn meet(&self, host: String, cluster_port: u16) -> Result<(), MeetError> {
         let target = PeerAddress::new(host, cluster_port);
         let name = target.to_string();
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.meet(&target).await });
+        let task = self.spawn(move |shared| async move { shared.membership.meet(&target).await });
         task.await.unwrap_or_else(|_| Err(MeetError::Unknown(name, "the node is stopping".to_owned())))
     }
 
@@ -279,8 +227,7 @@ impl MetadataHandle {
     /// # Errors
     /// If it may not, or it was not decided in time. The text is the client's error.
     pub(crate) async fn take_over(&self, force: bool) -> Result<(), SwitchError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { switch::take_over(&shared, force).await });
+        let task = self.spawn(move |shared| async move { switch::take_over(&shared, force).await });
         task.await.unwrap_or(Err(SwitchError::TooSlow))
     }
 
@@ -299,15 +246,14 @@ impl MetadataHandle {
     /// # Errors
     /// If the cluster does not let it go, or nothing was heard in time. The text is the client's error.
     pub async fn reset(&self, hard: bool) -> Result<(), ProposeError> {
-        let shared = Arc::clone(&self.shared);
-        let task = self.shared.runtime.spawn(async move { shared.reset(hard).await });
+        let task = self.spawn(move |shared| async move { shared.membership.reset(hard).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))
     }
 
     /// Whether that member answers now.
     pub(crate) async fn answers(&self, node: NodeId) -> bool {
         let Some(node) = self.topology().node(node).cloned() else { return false };
-        self.shared.runtime.spawn(ask(Arc::clone(&self.shared), node)).await.unwrap_or(false)
+        self.shared.runtime.spawn(ask(Arc::clone(&self.shared.members), node)).await.unwrap_or(false)
     }
 
     /// Whether a member takes clients at that address, whichever of its names the host is.
@@ -322,7 +268,7 @@ impl MetadataHandle {
             };
             let cluster_ports: BTreeSet<u16> = alike().map(|known| known.bus_port).collect();
             for port in cluster_ports {
-                let answer = shared.probe_member(&PeerAddress::new(host.clone(), port)).await;
+                let answer = shared.members.probe_member(&PeerAddress::new(host.clone(), port)).await;
                 if answer.is_ok_and(|answer| answer.group_id[..] == topology.group().0) {
                     return true;
                 }

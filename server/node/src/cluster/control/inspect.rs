@@ -68,7 +68,8 @@ async fn ask(
         return Err("reports from other nodes need cluster version 3".to_owned());
     }
     request.node_id = node.id.0.to_vec().into();
-    shared.peers.inspect(&shared.address_of(&node), TIMEOUT, request).await.map_err(|error| error.cause())
+    let address = shared.members.address_of(&node);
+    shared.peers.inspect(&address, TIMEOUT, request).await.map_err(|error| error.cause())
 }
 
 async fn ask_for_databases(
@@ -84,7 +85,7 @@ async fn ask_for_databases(
         return Err("reports on the databases of other nodes need cluster version 4".to_owned());
     }
     request.node_id = node.id.0.to_vec().into();
-    let reports = shared.peers.inspect_databases(&shared.address_of(&node), TIMEOUT, request).await;
+    let reports = shared.peers.inspect_databases(&shared.members.address_of(&node), TIMEOUT, request).await;
     reports.map_err(|error| error.cause())
 }
 

@@ -45,7 +45,7 @@ pub(super) async fn answer(
     if shared.view().topology.group() != group {
         return Err(Status::failed_precondition("this node is in another cluster"));
     }
-    let applied = timeout(GREETING_DEADLINE, shared.await_applied(LogIndex(greeting.applied))).await;
+    let applied = timeout(GREETING_DEADLINE, shared.views.await_applied(LogIndex(greeting.applied))).await;
     applied.map_err(|_| Status::unavailable("this node has not seen the migration yet"))?;
     let (out, answers) = mpsc::unbounded_channel();
     shared.replication.tell(Event::Arriving { greeting, frames, out }).await;

@@ -9,8 +9,7 @@ use nuthatch_proto::ids::NodeId;
 use tokio::time::sleep;
 
 use super::MetadataHandle;
-use crate::cluster::metadata::placement;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::{View, placement};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -21,7 +20,7 @@ impl MetadataHandle {
     pub(super) async fn reconcile(self) {
         let acts = |view: &View| view.leads && view.is_registered();
         let due = |view: &View| (acts(view) && intent::is_pending(&view.topology)).then_some(());
-        while self.shared.until(due).await.is_some() {
+        while self.shared.views.until(due).await.is_some() {
             sleep(INTERVAL).await;
             let view = self.view();
             for step in placement::removal_steps(&self.shared, &view).into_iter().filter(|_| acts(&view)) {
@@ -70,11 +69,11 @@ impl MetadataHandle {
 
     /// How many replicas each shard should have.
     pub(crate) fn wanted_replicas(&self, view: &View) -> usize {
-        placement::wanted_replicas(&self.shared, view)
+        placement::wanted_replicas(&self.shared.views, view)
     }
 
     /// Why this node has not joined the cluster of its seeds, while it keeps trying.
     pub(crate) fn join_error(&self) -> Option<String> {
-        self.shared.founding.error()
+        self.shared.membership.founding.error()
     }
 }

@@ -21,8 +21,7 @@ use tonic::Status;
 
 use self::plan::Plan;
 use super::MetadataHandle;
-use crate::cluster::metadata::identity;
-use crate::cluster::metadata::shared::{Event, Shared};
+use crate::cluster::metadata::{Event, Members, Shared, identity};
 use crate::cluster::replication::wire;
 use crate::cluster::shard;
 
@@ -72,7 +71,7 @@ impl MetadataHandle {
 }
 
 async fn apply(shared: Arc<Shared>, plan_id: String) -> Result<(), RecoverError> {
-    let _membership = shared.membership.lock().await;
+    let _membership = shared.membership.changing.lock().await;
     // Checked first without a reservation, which would stall a healthy group.
     if make_plan(&shared, SurveyRequest::default()).await?.id() != plan_id {
         return Err(RecoverError::PlanChanged);
@@ -84,26 +83,28 @@ async fn apply(shared: Arc<Shared>, plan_id: String) -> Result<(), RecoverError>
     };
     let plan = make_plan(&shared, reserving).await?;
     let found = |done| Event::Rebuild(Box::new(plan.topology.clone()), done);
-    if plan.id() != plan_id || !shared.ask(found).await.map_err(internal)? {
+    if plan.id() != plan_id || !shared.raft.ask(found).await.map_err(internal)? {
         return Err(RecoverError::PlanChanged);
     }
     for step in &plan.lines {
         tracing::warn!(step, "Forced recovery");
     }
-    timeout(REGROUP_TIMEOUT, regrouped(&shared, &plan.topology)).await.map_err(|_| RecoverError::Incomplete)
+    let complete = regrouped(&shared.members, &plan.topology);
+    timeout(REGROUP_TIMEOUT, complete).await.map_err(|_| RecoverError::Incomplete)
 }
 
-async fn regrouped(shared: &Shared, topology: &Topology) {
-    for node in topology.nodes().filter(|node| node.id != shared.view().me) {
-        while !shared
-            .probe(&shared.address_of(node))
+async fn regrouped(members: &Members, topology: &Topology) {
+    for node in topology.nodes().filter(|node| node.id != members.views.get().me) {
+        while !members
+            .probe(&members.address_of(node))
             .await
             .is_ok_and(|answer| answer.group_id[..] == topology.group().0)
         {
             sleep(POLL_INTERVAL).await;
         }
     }
-    while shared.view().topology.nodes_in_role(Role::Voter).count() < voters_for(topology.nodes().len()) {
+    while members.views.get().topology.nodes_in_role(Role::Voter).count() < voters_for(topology.nodes().len())
+    {
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -138,13 +139,13 @@ async fn survey(
     node: Node,
     request: SurveyRequest,
 ) -> Result<Option<(NodeId, Survivor, Topology)>, RecoverError> {
-    let (view, address) = (shared.view(), shared.address_of(&node));
+    let (view, address) = (shared.view(), shared.members.address_of(&node));
     let unfit =
         |reason: &dyn std::fmt::Display| RecoverError::Unfit(node.address.clone(), reason.to_string());
     let report = if node.id == view.me {
         report(&shared, request).await.map_err(|status| unfit(&status.message()))?
     } else {
-        match shared.probe(&address).await {
+        match shared.members.probe(&address).await {
             Err(error) if error.is_denied() => return Err(unfit(&error.cause())),
             Err(error) if error.is_unauthenticated() => return Err(unfit(&"it has another cluster-secret")),
             Ok(probe) if probe.node_id[..] == node.id.0 && probe.max_version.is_none() => {
@@ -153,7 +154,7 @@ async fn survey(
             Ok(probe) if probe.node_id[..] == node.id.0 => {}
             Ok(_) | Err(_) => return Ok(None),
         }
-        shared.survey(&address, request).await.map_err(|error| unfit(&error.cause()))?
+        shared.members.survey(&address, request).await.map_err(|error| unfit(&error.cause()))?
     };
     let topology = Topology::decode(&report.topology).map_err(|error| unfit(&error))?;
     if topology.origin() != view.topology.origin() {
@@ -180,7 +181,7 @@ async fn survey(
 pub(super) async fn report(shared: &Shared, request: SurveyRequest) -> Result<SurveyResponse, Status> {
     if request.group_id[..] == shared.view().topology.group().0
         && let Ok(coordinator) = wire::node(&request.coordinator)
-        && shared.ask(|answer| Event::Reserve(coordinator, answer)).await != Ok(true)
+        && shared.raft.ask(|answer| Event::Reserve(coordinator, answer)).await != Ok(true)
     {
         return Err(Status::aborted("another node is coordinating a recovery; retry in 30 seconds"));
     }

@@ -91,7 +91,8 @@ impl ClusterPort {
             TcpListener::from_std(socket)
         };
         let listeners = self.sockets.into_iter().map(listener).collect::<io::Result<Vec<_>>>()?;
-        let Sorted { calls, data, copies, links } = incoming::accept(listeners, &shared.callers, &self.tls);
+        let Sorted { calls, data, copies, links } =
+            incoming::accept(listeners, &shared.members.callers, &self.tls);
         let admission = Admission::new(Arc::clone(shared));
         tokio::spawn(serve(calls, CALLS_KEEPALIVE, None, admission.clone(), Arc::clone(shared)));
         tokio::spawn(super::forward::serve(links, admission.clone(), Arc::clone(shared)));
@@ -155,29 +156,29 @@ impl Cluster for Service {
         if let (Some(caller), Ok(node)) = (caller, request.get_ref().node_id[..].try_into()) {
             caller.introduce(NodeId(node));
             if request.get_ref().stopping {
-                self.shared.stop_notices.insert(&self.shared.view().topology, NodeId(node));
+                self.shared.members.stop_notices.insert(&self.shared.view().topology, NodeId(node));
             }
             // Older releases do not say that they are members, but only members miss other nodes.
             if let Some(remote) = caller.remote.filter(|_| !request.get_ref().missing.is_empty()) {
-                self.shared.founding.note_call(remote.ip());
+                self.shared.membership.founding.note_call(remote.ip());
             }
         }
         let view = self.shared.view();
-        let max_version = self.shared.options.lock().max_version;
+        let max_version = self.shared.views.options.lock().max_version;
         Ok(Response::new(ProbeResponse {
             node_id: view.me.0.to_vec().into(),
             group_id: view.topology.group().0.to_vec().into(),
             known_nodes: u32::try_from(view.topology.nodes().len()).unwrap_or(u32::MAX),
-            will_join: self.shared.will_join(),
+            will_join: self.shared.membership.will_join(),
             replication_offset: self.shared.replication.offset().0,
             max_version: Some(max_version.0),
             process: view.process.0.to_vec().into(),
             generation: view.topology.generation(),
-            found: self.shared.exchange_addresses(request.into_inner()),
+            found: self.shared.members.exchange_addresses(request.into_inner()),
             libraries_revision: view.topology.libraries().revision.0,
             changed: Some(view.topology.changed().0),
-            stopping: self.shared.stop_notices.has_own(),
-            exiting: self.shared.stop_notices.is_exiting(),
+            stopping: self.shared.members.stop_notices.has_own(),
+            exiting: self.shared.members.stop_notices.is_exiting(),
         }))
     }
 
@@ -216,7 +217,7 @@ impl Cluster for Service {
             if let Err(error) = self.check_version(supported) {
                 return Ok((Outcome::Rejected { index: LogIndex(0), error }, Bytes::new()));
             }
-            let outcome = self.shared.submit(&proposal, request.hops).await?;
+            let outcome = self.shared.proposer.submit(&proposal, request.hops).await?;
             let topology = self.topology_with(&outcome, request.after).await;
             Ok::<_, Unanswered>((outcome, topology))
         };
@@ -239,12 +240,13 @@ impl Cluster for Service {
             self.check_version(supported).map_err(JoinError::Refused)?;
             let view = self.shared.view();
             if view.topology.node(joiner.id).is_none() {
-                self.shared.layout.check_joiner(&view.topology, &request).map_err(JoinError::Refused)?;
+                let layout = &self.shared.proposer.layout;
+                layout.check_joiner(&view.topology, &request).map_err(JoinError::Refused)?;
             }
-            let topology = self.shared.admit(joiner, met_at.map(|address| address.ip())).await?;
+            let topology = self.shared.membership.admit(joiner, met_at.map(|address| address.ip())).await?;
             if let Err(refusal) = self.check_version(supported) {
                 // The version rose just before the join was committed.
-                let _ = self.shared.propose(vec![TopologyChange::Leave { node: joiner.id }]).await;
+                let _ = self.shared.proposer.propose(vec![TopologyChange::Leave { node: joiner.id }]).await;
                 return Err(JoinError::Refused(refusal));
             }
             Ok(topology)
@@ -266,7 +268,8 @@ impl Cluster for Service {
         let (Some(address), Some(port)) = (address, port) else {
             return Err(Status::invalid_argument("an invitation without an address"));
         };
-        let outcome = match self.shared.accept_invitation(group, PeerAddress::new(address.host, port)).await {
+        let inviter = PeerAddress::new(address.host, port);
+        let outcome = match self.shared.membership.accept_invitation(group, inviter).await {
             Ok(index) => invite_response::Outcome::Joined(index.0),
             Err(JoinError::Refused(text)) => invite_response::Outcome::Refused(text),
             Err(JoinError::Busy) => {
@@ -379,6 +382,7 @@ impl Service {
         }
         let sender = sender.and_then(PeerAddress::from_message);
         self.shared
+            .members
             .receive_raft(sender, messages)
             .map_err(|full| Status::resource_exhausted(full.to_string()))
     }
@@ -406,7 +410,7 @@ impl Service {
         if after == 0 {
             return Bytes::new();
         }
-        self.shared.await_applied(outcome.index()).await;
+        self.shared.views.await_applied(outcome.index()).await;
         self.newer_topology(after)
     }
 

@@ -17,7 +17,7 @@ use super::{ControlError, ControlOptions};
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::cluster::metadata::announce::Announce;
-use crate::cluster::metadata::shared::{MemberOptions, Rules};
+use crate::cluster::metadata::{MemberOptions, Rules};
 use crate::effects::Effects;
 use crate::sys::memory;
 use crate::sys::mutation::is_broken;

@@ -244,7 +244,7 @@ impl Broadcast {
 
 /// Keeps a queue and a task for every other member, for as long as the node runs.
 pub(crate) async fn carry(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     let mut tasks: HashMap<NodeId, (Arc<Queue>, AbortHandle)> = HashMap::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
@@ -305,7 +305,7 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
             incarnation: view.standing.grant().map_or(0, |grant| grant.incarnation.0),
             number: shared.broadcast.calls.fetch_add(1, Ordering::Relaxed) + 1,
         };
-        let address = shared.address_of(node);
+        let address = shared.members.address_of(node);
         let call =
             shared.peers.call(&address, DEADLINE, |mut client| async move { client.publish(request).await });
         let result = call.await;

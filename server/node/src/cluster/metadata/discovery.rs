@@ -15,24 +15,23 @@ use nuthatch_cluster::topology::{MAX_NODES, Node, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::{MemberAddress, NodeAddress, ProbeRequest, ProbeResponse};
 
-use super::shared::Shared;
-use super::succession;
+use super::{Members, succession};
 use crate::transport::peers::PeerAddress;
 
 fn member<'a>(topology: &'a Topology, id: &[u8]) -> Option<&'a Node> {
     topology.node(NodeId(id.try_into().ok()?))
 }
 
-impl Shared {
+impl Members {
     /// The probe to send to `target`.
     pub(super) fn probe_request(&self, target: &PeerAddress) -> ProbeRequest {
-        let view = self.view();
+        let view = self.views.get();
         let mut request = ProbeRequest { node_id: view.me.0.to_vec().into(), ..ProbeRequest::default() };
         if self.is_proxy_only {
             return request;
         }
         request.stopping = self.stop_notices.has_own();
-        if view.is_registered() && self.contact(&view) != MetadataContact::Lost {
+        if view.is_registered() && self.raft.contact(&view) != MetadataContact::Lost {
             request.address = view.topology.node(view.me).map(|me| PeerAddress::from(&me.address).into());
         } else {
             let missing = view.topology.nodes().filter(|node| self.presence.is_missing(node.id));
@@ -44,7 +43,7 @@ impl Shared {
 
     /// Notes where the sender of a probe is, and returns the addresses that it asks for.
     pub(crate) fn exchange_addresses(&self, request: ProbeRequest) -> Vec<MemberAddress> {
-        let view = self.view();
+        let view = self.views.get();
         self.note_candidate(&request.node_id, request.address);
         let asked = request.missing.iter().take(MAX_NODES).filter_map(|id| member(&view.topology, id));
         let address = |node: &Node| MemberAddress {
@@ -56,7 +55,7 @@ impl Shared {
 
     pub(super) fn note_candidate(&self, node: &[u8], address: Option<NodeAddress>) {
         // `search` tries the registered address anyway, so it must not displace another candidate.
-        if let Some(node) = member(&self.view().topology, node)
+        if let Some(node) = member(&self.views.get().topology, node)
             && let Some(address) = address.and_then(PeerAddress::from_message)
             && address != PeerAddress::from(&node.address)
         {
@@ -66,7 +65,7 @@ impl Shared {
 
     /// Uses `address` from now on, if the probe there was answered by another member.
     pub(super) fn confirm_address(&self, address: &PeerAddress, answer: &ProbeResponse) {
-        let view = self.view();
+        let view = self.views.get();
         if answer.group_id[..] == view.topology.group().0
             && let Some(node) = member(&view.topology, &answer.node_id)
             && node.id != view.me
@@ -83,7 +82,7 @@ impl Shared {
 
     /// The IP address of another member, by preference one that answers. The route to it gives this node's own.
     pub(super) fn peer_ip(&self) -> Option<IpAddr> {
-        let view = self.view();
+        let view = self.views.get();
         let ip = |node: &Node| self.address_of(node).host.parse().or_else(|_| node.address.host.parse()).ok();
         let others = view.topology.nodes().filter(|node| node.id != view.me);
         others.clone().filter(|node| self.presence.is_reachable(node.id)).chain(others).find_map(ip)
@@ -91,17 +90,17 @@ impl Shared {
 }
 
 /// Probes the other addresses at which a missing member may be.
-pub(super) async fn search(shared: Arc<Shared>, node: Node) {
-    let (failing, known) = (shared.address_of(&node), &node.address);
+pub(super) async fn search(members: Arc<Members>, node: Node) {
+    let (failing, known) = (members.address_of(&node), &node.address);
     let by_name =
         (!known.hostname.is_empty()).then(|| PeerAddress::new(known.hostname.clone(), known.bus_port));
-    let candidates = [shared.presence.take_suggestion(node.id), Some(PeerAddress::from(known)), by_name];
+    let candidates = [members.presence.take_suggestion(node.id), Some(PeerAddress::from(known)), by_name];
     for address in candidates.into_iter().flatten().filter(|address| *address != failing) {
-        if let Ok(answer) = shared.probe_member(&address).await
+        if let Ok(answer) = members.probe_member(&address).await
             && answer.node_id[..] == node.id.0
         {
-            succession::follow(&shared, &address, &answer).await;
-            return shared.confirm_address(&address, &answer);
+            succession::follow(&members, &address, &answer).await;
+            return members.confirm_address(&address, &answer);
         }
     }
 }

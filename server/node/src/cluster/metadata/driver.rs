@@ -41,8 +41,7 @@ use tokio::sync::oneshot;
 use super::gates::Gates;
 use super::heartbeats::Heartbeats;
 use super::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
-use super::shared::{Event, NotTaken, Shared, View};
-use super::transitions;
+use super::{Event, NotTaken, Shared, View, transitions};
 use super::{identity, import_marks};
 use crate::clients::pause::Switch;
 use crate::sys::allocator::exempt_growth;
@@ -163,7 +162,7 @@ impl Driver {
                 self.receive(queue, save_at.map_or(tick_at, |at| at.min(tick_at))).await;
             let (before, after) = ticker.advance(clock::monotonic());
             (0..before).for_each(|_| self.machine.tick());
-            self.shared.counts.received.fetch_add(heartbeats.len() as u64, Ordering::Relaxed);
+            self.shared.raft.messages_received.fetch_add(heartbeats.len() as u64, Ordering::Relaxed);
             self.step(heartbeats);
             for event in events {
                 if matches!(event, Event::Stop) {
@@ -219,7 +218,7 @@ impl Driver {
         match event {
             Event::Followed(_) if self.reserved_by().is_some() => {}
             Event::Raft { messages, bytes, .. } => {
-                self.shared.forget_bytes(bytes);
+                self.shared.raft.forget_bytes(bytes);
                 self.step(messages);
             }
             Event::HeartbeatLink(member, link) => self.heartbeats.insert(member, *link),
@@ -370,7 +369,7 @@ impl Driver {
                 }
                 pinged.push(message.clone());
             }
-            self.shared.counts.sent.fetch_add(1, Ordering::Relaxed);
+            self.shared.raft.messages_sent.fetch_add(1, Ordering::Relaxed);
             if let Some(message) = self.heartbeats.send(&self.shared, message) {
                 self.outbox.send(message);
             }
@@ -401,7 +400,7 @@ impl Driver {
         let joining = self.pending_join.is_some();
         let same_topology = Arc::ptr_eq(&topology, &before.topology);
         let me = self.identity.node;
-        let full_coverage = self.shared.rules().require_full_coverage;
+        let full_coverage = self.shared.views.rules().require_full_coverage;
         let standing = Standing::new(&topology, me, self.process, full_coverage);
         if !always
             && same_topology
@@ -436,7 +435,7 @@ impl Driver {
         };
         if before.applies_log() && view.is_watcher() {
             // Bridges the time until its stream of topologies begins.
-            self.shared.note_leader_alive();
+            self.shared.raft.note_leader_alive();
         }
         let gates_concerned = always || !same_topology;
         if gates_concerned {
@@ -474,13 +473,13 @@ impl Driver {
     fn remember_forgotten(&self, before: &Topology, now: &Topology) {
         let is_gone = |node: &&Node| before.group() == now.group() && now.node(node.id).is_none();
         for node in before.nodes().filter(is_gone) {
-            self.shared.note_address(node.raft_id, PeerAddress::from(&node.address));
+            self.shared.members.note_address(node.raft_id, PeerAddress::from(&node.address));
         }
         // A newly registered address replaces one that was found earlier.
         for node in
             now.nodes().filter(|node| before.node(node.id).is_some_and(|old| old.address != node.address))
         {
-            self.shared.note_address(node.raft_id, PeerAddress::from(&node.address));
+            self.shared.members.note_address(node.raft_id, PeerAddress::from(&node.address));
         }
     }
 
@@ -497,7 +496,7 @@ impl Driver {
 
     /// Makes another voter the leader, one that answers.
     fn give_up_lead(&mut self) {
-        if let Some(next) = self.shared.next_leader()
+        if let Some(next) = self.shared.members.next_leader()
             && let Err(error) = self.machine.transfer_leader(next)
         {
             tracing::debug!(%error, "Cannot transfer Raft leadership");
@@ -585,8 +584,8 @@ impl Driver {
         self.gates.lock().leave(&self.shared.view().topology, self.identity.node);
         let node = if hard { identity::node_id()? } else { self.identity.node };
         let identity = NodeIdentity { node, storage: identity::storage_id()?, shard: identity::shard_id()? };
-        let address = self.shared.own_address(None);
-        let version = self.shared.options.lock().max_version;
+        let address = self.shared.members.own_address(None);
+        let version = self.shared.views.options.lock().max_version;
         self.log.found_at(version, &identity, self.process, identity::group_id()?, address)?;
         self.identity = identity;
         self.start_over()
@@ -604,7 +603,7 @@ impl Driver {
         // A forced recovery keeps Raft ids, and the addresses found for them.
         let origin = newest(&self.machine, self.followed.as_ref()).map(|topology| topology.origin());
         if origin != Some(self.shared.view().topology.origin()) {
-            self.shared.forget_addresses();
+            self.shared.members.forget_addresses();
         }
         self.rounds()?;
         self.publish(true);

@@ -15,9 +15,9 @@ use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
 use tokio::time::timeout;
 
+use super::Members;
 use super::presence::process_of;
 use super::propose::Unanswered;
-use super::shared::Shared;
 use crate::sys::clock;
 use crate::transport::peers::PeerAddress;
 
@@ -49,13 +49,13 @@ pub(super) fn is_duplicate(answer: &ProbeResponse, node: NodeId, process: Proces
 }
 
 /// Exits if the member that this process starts as is running already.
-pub(crate) async fn check_at_startup(shared: Arc<Shared>) {
-    let view = shared.view();
+pub(crate) async fn check_at_startup(members: Arc<Members>) {
+    let view = members.views.get();
     let Some(node) = view.topology.node(view.me).filter(|_| !view.is_alone()) else { return };
     let address = PeerAddress::from(&node.address);
-    let answer = shared.probe_member(&address).await;
+    let answer = members.probe_member(&address).await;
     // Once another node has accepted this process, an original that wakes up is the one to exit.
-    let now = shared.view();
+    let now = members.views.get();
     let is_accepted = now.is_registered() && !now.leads;
     if !is_accepted && answer.is_ok_and(|answer| is_duplicate(&answer, view.me, view.process)) {
         exit_if_duplicate(Some(refusal(&address)));
@@ -85,19 +85,22 @@ fn holds_last_copy(topology: &Topology, node: &Node, copy: Option<CopyReport>) -
         && !copy.is_some_and(|copy| copy.complete && copy.incarnation == node.incarnation)
 }
 
-impl Shared {
+impl Members {
     /// On the leader: the refusal of a proposal that would displace a running process. An error means "not known yet".
-    pub(super) async fn refuse_duplicate(&self, proposal: &Proposal) -> Result<Option<String>, Unanswered> {
+    pub(super) async fn refuse_duplicate(
+        &self,
+        proposal: &Proposal,
+    ) -> Result<Option<KnownError>, Unanswered> {
         let Some((id, process, copy)) = proposal.changes.iter().rev().find_map(newcomer) else {
             return Ok(None);
         };
-        let view = self.view();
+        let view = self.views.get();
         let Some(node) = view.topology.node(id).filter(|node| node.process != process) else {
             return Ok(None);
         };
         let address = PeerAddress::from(&node.address);
         if node.process == view.process {
-            return Ok(Some(refusal(&address).to_string()));
+            return Ok(Some(refusal(&address)));
         }
         // A copy of a cluster of one is a cluster of its own.
         if view.is_alone() {
@@ -105,7 +108,7 @@ impl Shared {
         }
         match timeout(PROBE_TIMEOUT, self.probe_member(&address)).await {
             Ok(Ok(answer)) => {
-                return Ok(is_duplicate(&answer, id, process).then(|| refusal(&address).to_string()));
+                return Ok(is_duplicate(&answer, id, process).then(|| refusal(&address)));
             }
             Ok(Err(error)) if error.is_connection_refused() => return Ok(None),
             Ok(Err(_)) | Err(_) => {}
@@ -113,7 +116,7 @@ impl Shared {
         self.presence.ask(id, clock::now());
         self.probes.hurry();
         let is_last = holds_last_copy(&view.topology, node, copy);
-        let grace = if is_last { self.rules().node_timeout.max(GRACE) } else { GRACE };
+        let grace = if is_last { self.views.rules().node_timeout.max(GRACE) } else { GRACE };
         if self.presence.silence_of(node).is_some_and(|silence| silence < grace) {
             return Err(Unanswered::Peer(format!("the node may still be running at {address}")));
         }

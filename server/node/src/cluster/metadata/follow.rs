@@ -30,7 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Status, Streaming};
 
-use super::shared::{Event, Shared, View};
+use super::{Event, Members, Raft, Shared, View};
 use crate::transport::peers::{PeerAddress, StreamBuffer};
 
 /// How long a node without a leader goes on to be a source, and a voter waits before it follows.
@@ -61,7 +61,7 @@ pub(crate) fn lead(
     takes_proposals: bool,
 ) -> ReceiverStream<Result<WatchResponse, Status>> {
     let (sender, stream) = mpsc::channel(1);
-    let (mut views, current) = (shared.subscribe(), Arc::clone(shared));
+    let (mut views, current) = (shared.views.subscribe(), Arc::clone(shared));
     let group = shared.view().topology.group();
     shared.runtime.spawn(async move {
         let (mut sent, mut buffer) = (after, StreamBuffer::default());
@@ -123,12 +123,12 @@ fn leader_out(view: &View) -> u64 {
 }
 
 /// The topology that is told of so, after the `last` one.
-fn read_news(shared: &Shared, response: &WatchResponse, last: Option<Topology>) -> Result<Topology, Status> {
+fn read_news(raft: &Raft, response: &WatchResponse, last: Option<Topology>) -> Result<Topology, Status> {
     if response.proposals.is_empty() {
         return Topology::decode(&response.topology).map_err(|cause| {
             let status = Status::data_loss(cause.to_string());
             if matches!(cause, DecodeError::TooNew(_)) {
-                let _ = shared.tell(Event::TooNew(Halt { index: LogIndex(response.index), cause }));
+                let _ = raft.tell(Event::TooNew(Halt { index: LogIndex(response.index), cause }));
             }
             status
         });
@@ -157,59 +157,60 @@ async fn next_view(views: &mut watch::Receiver<Arc<View>>, after: u64) -> Option
 /// Follows the group for as long as the process lives, whenever this node does not apply the log itself.
 ///
 /// With `parity`, it asks only the voters at even or at odd places. Two such streams never share a source.
-pub(crate) async fn follow(shared: Arc<Shared>, parity: Option<usize>) {
-    let mut views = shared.subscribe();
+pub(crate) async fn follow(members: Arc<Members>, parity: Option<usize>) {
+    let mut views = members.views.subscribe();
     let note_leader = |response: Result<WatchResponse, Status>| {
         response.inspect(|said| {
-            *shared.said_to_lead.lock() = (said.leader != 0).then_some(RaftId(said.leader));
+            *members.raft.said_to_lead.lock() = (said.leader != 0).then_some(RaftId(said.leader));
             if said.leader != 0 {
-                shared.note_leader_alive();
+                members.raft.note_leader_alive();
             }
         })
     };
-    let mut backoff = shared.backoff(PAUSE);
+    let mut backoff = members.backoff(PAUSE);
     for turn in 0_usize.. {
         if !must_follow(&mut views).await {
             return;
         }
         let view = Arc::clone(&views.borrow());
-        let Some(source) = source(&shared, &view, turn, parity) else {
+        let Some(source) = source(&members, &view, turn, parity) else {
             let _ = timeout(LEADERLESS_MAX, views.changed()).await;
             continue;
         };
         // Older topologies too: they show whether the group has lost what this node has applied.
         let began = Instant::now();
-        let begun = begin(&shared, &view, &source, LogIndex(0)).await;
+        let begun = begin(&members, &view, &source, LogIndex(0)).await;
         let ended = match begun {
-            Ok(stream) => take_all(&shared, view.topology.group(), stream.map(note_leader)).await,
+            Ok(stream) => take_all(&members, view.topology.group(), stream.map(note_leader)).await,
             Err(status) => Err(status),
         };
         // Of two streams, the other may still hear that leader.
-        let had_leader = parity.is_some() || shared.said_to_lead.lock().take().is_some();
+        let had_leader = parity.is_some() || members.raft.said_to_lead.lock().take().is_some();
         if had_leader && began.elapsed() > STABLE {
             backoff.reset();
         }
-        shared.probes.hurry();
+        members.probes.hurry();
         if let Err(status) = ended {
             tracing::debug!(%source, error = status.message(), "Topology stream ended");
         }
-        sleep(shared.retry_delay(&mut backoff)).await;
+        sleep(members.retry_delay(&mut backoff)).await;
     }
 }
 
 /// Follows the leader too, whenever this node is outside the Raft group and slots come to it or leave it. What [`follow`] does is
 /// enough without it, so whatever fails here is merely tried again.
-pub(crate) async fn follow_leader(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
+pub(crate) async fn follow_leader(members: Arc<Members>) {
+    let mut views = members.views.subscribe();
     while let Ok(view) = views.wait_for(|view| awaits_handover(view)).await.map(|view| Arc::clone(&view)) {
-        if let Some(leader) = shared.presumed_leader(&view) {
+        if let Some(leader) = members.raft.presumed_leader(&view) {
             let following = async {
                 let stream =
-                    begin(&shared, &view, &shared.address_of(leader), view.topology.applied()).await?;
-                take_all(&shared, view.topology.group(), stream).await
+                    begin(&members, &view, &members.address_of(leader), view.topology.applied()).await?;
+                take_all(&members, view.topology.group(), stream).await
             };
             let is_of_use = |view: &View| {
-                awaits_handover(view) && shared.presumed_leader(view).is_some_and(|now| now.id == leader.id)
+                awaits_handover(view)
+                    && members.raft.presumed_leader(view).is_some_and(|now| now.id == leader.id)
             };
             tokio::select! {
                 _ = following => {}
@@ -248,36 +249,36 @@ async fn must_follow(views: &mut watch::Receiver<Arc<View>>) -> bool {
 }
 
 /// Whom to follow at this turn: the voters, one after the other; each follower begins with another.
-fn source(shared: &Shared, view: &View, turn: usize, parity: Option<usize>) -> Option<PeerAddress> {
+fn source(members: &Members, view: &View, turn: usize, parity: Option<usize>) -> Option<PeerAddress> {
     let voters = view.other_voters().skip(parity.unwrap_or(0)).step_by(if parity.is_some() { 2 } else { 1 });
     let count = voters.clone().count();
     let offset = usize::from(view.me.0[0]);
     let chosen = voters.clone().nth((turn + offset).checked_rem(count)?)?;
-    Some(shared.address_of(chosen))
+    Some(members.address_of(chosen))
 }
 
 async fn begin(
-    shared: &Shared,
+    members: &Members,
     view: &View,
     source: &PeerAddress,
     after: LogIndex,
 ) -> Result<Streaming<WatchResponse>, Status> {
     let group_id = view.topology.group().0.to_vec().into();
     let request = WatchRequest { group_id, after: after.0, takes_proposals: true };
-    let mut client = shared.peers.client(source).map_err(|error| Status::unavailable(error.to_string()))?;
+    let mut client = members.peers.client(source).map_err(|error| Status::unavailable(error.to_string()))?;
     let begun = timeout(BEGIN_DEADLINE, client.watch(request)).await;
     Ok(begun.map_err(|_| Status::deadline_exceeded("timed out"))??.into_inner())
 }
 
 /// Hands the topologies to the metadata thread until the stream ends or this node need not follow any more.
 async fn take_all(
-    shared: &Shared,
+    members: &Members,
     group: GroupId,
     mut stream: impl Stream<Item = Result<WatchResponse, Status>> + Unpin,
 ) -> Result<(), Status> {
-    let (mut views, mut last, mut buffer) = (shared.subscribe(), None, StreamBuffer::default());
+    let (mut views, mut last, mut buffer) = (members.views.subscribe(), None, StreamBuffer::default());
     loop {
-        let silence_max = if shared.view().is_large() { 2 * SILENCE_MAX } else { SILENCE_MAX };
+        let silence_max = if members.views.get().is_large() { 2 * SILENCE_MAX } else { SILENCE_MAX };
         let response = tokio::select! {
             response = timeout(silence_max, stream.next()) => {
                 response.map_err(|_| Status::deadline_exceeded("the peer stopped sending"))?
@@ -293,11 +294,11 @@ async fn take_all(
         buffer.note(&response);
         // One topology at a time waits for the metadata thread: each may hold its own users and libraries.
         if let Some(queued) = last.as_ref().map(Topology::applied) {
-            let _ = timeout(SILENCE_MAX, shared.await_applied(queued)).await;
+            let _ = timeout(SILENCE_MAX, members.views.await_applied(queued)).await;
         }
-        let topology = read_news(shared, &response, last.take())?;
+        let topology = read_news(&members.raft, &response, last.take())?;
         last = Some(topology.clone());
-        if shared.tell(Event::Followed(Box::new(topology))).is_err() {
+        if members.raft.tell(Event::Followed(Box::new(topology))).is_err() {
             return Err(Status::resource_exhausted("the metadata thread is busy"));
         }
     }

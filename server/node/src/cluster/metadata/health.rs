@@ -21,24 +21,24 @@ use crate::sys::clock;
 pub(crate) async fn declare(shared: Arc<Shared>) {
     let mut doubted = BTreeSet::new();
     loop {
-        shared.probes.next_turn().await;
+        shared.members.probes.next_turn().await;
         let view = shared.view();
         if !view.leads {
             doubted.clear();
-            shared.until_leader().await;
+            shared.views.until_leader().await;
             continue;
         }
         let others = view.topology.all_nodes().filter(|node| node.id != view.me);
         // A pause that causes no failover must not cost a node its place either.
         let tolerated = Duration::from_millis(view.topology.timings().extra_wait_ms());
-        let seen =
-            shared.presence.peers(others.clone(), clock::now(), shared.rules().node_timeout.max(tolerated));
+        let timeout = shared.views.rules().node_timeout.max(tolerated);
+        let seen = shared.members.presence.peers(others.clone(), clock::now(), timeout);
         let before = std::mem::take(&mut doubted);
         let mut changes = Vec::new();
         for node in others {
             let Some(state) = seen.get(&node.id).and_then(|peer| news(node, peer)) else { continue };
             // A new leader may not have probed it since it failed.
-            if state == NodeState::Active && !shared.presence.has_just_answered(node.id) {
+            if state == NodeState::Active && !shared.members.presence.has_just_answered(node.id) {
                 continue;
             }
             if !before.contains(&node.id) {
@@ -57,7 +57,7 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
             }
         }
         if !changes.is_empty()
-            && let Err(error) = shared.propose(changes).await
+            && let Err(error) = shared.proposer.propose(changes).await
         {
             tracing::debug!(%error, "Cannot commit node states");
         }

@@ -17,10 +17,10 @@ use nuthatch_proto::internal::forwarding::{Frame, Hello};
 use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind};
 use tokio::time::timeout;
 
-use super::shared::{Event, Shared};
+use super::{Event, Shared};
 use crate::sys::clock;
 use crate::transport::direct::{self, Reader, Writer};
-use crate::transport::peers::PeerAddress;
+use crate::transport::peers::{PeerAddress, Peers};
 
 /// Stands for the metadata thread in a handshake. A new frame format needs another number.
 pub(crate) const METADATA_THREAD: u32 = u32::MAX;
@@ -107,31 +107,28 @@ async fn dial(shared: Arc<Shared>, member: RaftId) -> Option<()> {
     let view = shared.view();
     let node =
         view.topology.node_by_raft_id(member).filter(|_| view.topology.version() >= ClusterVersion::V4)?;
-    let (link, _) =
-        shared.open_link((view.me, METADATA_THREAD), node.id, &shared.address_of(node)).await.ok()?;
-    shared.tell(Event::HeartbeatLink(member, Box::new(link))).ok()
+    let address = shared.members.address_of(node);
+    let (link, _) = open_link(&shared.peers, (view.me, METADATA_THREAD), node.id, &address).await.ok()?;
+    shared.raft.tell(Event::HeartbeatLink(member, Box::new(link))).ok()
 }
 
-impl Shared {
-    /// Opens a link from a thread of this node to a member, and waits until that has accepted it.
-    pub(crate) async fn open_link(
-        &self,
-        (from, thread): (NodeId, u32),
-        to: NodeId,
-        address: &PeerAddress,
-    ) -> io::Result<((Reader, Writer), Frame)> {
-        let (mut reader, mut writer) = self.peers.call_owner(address).await?;
-        let presented = self.peers.credentials.presented();
-        writer.put(Hello {
-            from: from.0.to_vec().into(),
-            thread,
-            to: to.0.to_vec().into(),
-            secret: presented.secret,
-            credentials: Some(presented.rest),
-        });
-        writer.flush().await?;
-        let first =
-            timeout(HANDSHAKE_TIMEOUT, reader.next()).await??.ok_or(io::ErrorKind::PermissionDenied)?;
-        Ok(((reader, writer), first))
-    }
+/// Opens a link from a thread of this node to a member, and waits until that has accepted it.
+pub(crate) async fn open_link(
+    peers: &Peers,
+    (from, thread): (NodeId, u32),
+    to: NodeId,
+    address: &PeerAddress,
+) -> io::Result<((Reader, Writer), Frame)> {
+    let (mut reader, mut writer) = peers.call_owner(address).await?;
+    let presented = peers.credentials.presented();
+    writer.put(Hello {
+        from: from.0.to_vec().into(),
+        thread,
+        to: to.0.to_vec().into(),
+        secret: presented.secret,
+        credentials: Some(presented.rest),
+    });
+    writer.flush().await?;
+    let first = timeout(HANDSHAKE_TIMEOUT, reader.next()).await??.ok_or(io::ErrorKind::PermissionDenied)?;
+    Ok(((reader, writer), first))
 }

@@ -21,22 +21,18 @@ use nuthatch_cluster::internal::{Proposal, TopologyChange};
 use nuthatch_cluster::topology::{Address, GroupId, Joiner, ProposalId, Role, Topology};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{
-    InviteRequest, JoinRequest, NodeAddress, ProbeRequest, ProbeResponse, invite_response, join_response,
+    InviteRequest, JoinRequest, NodeAddress, invite_response, join_response,
 };
 use tokio::time::{sleep, timeout};
-use tonic::Request;
 
+use super::membership::Membership;
 use super::propose::ProposeError;
-use super::shared::{Event, NotTaken, Shared};
-use super::{duplicates, founding};
+use super::{Event, NotTaken, duplicates, founding};
 use crate::transport::credentials::with_logins;
 use crate::transport::peers::{CallError, Client, PeerAddress};
 
 /// How long CLUSTER MEET may take.
 const MEET_DEADLINE: Duration = Duration::from_secs(8);
-
-/// How long a node may take to say who it is.
-const PROBE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long a group may take to admit a node: a little longer than its proposal.
 const JOIN_DEADLINE: Duration = Duration::from_secs(6);
@@ -106,15 +102,15 @@ pub(super) fn without_code(text: &str) -> &str {
     text.split_once(' ').filter(|(code, _)| is_code(code)).map_or(text, |(_, sentence)| sentence)
 }
 
-impl Shared {
+impl Membership {
     /// What `CLUSTER MEET` does: afterwards both nodes are members of one group, and this node has applied it.
     pub(crate) async fn meet(self: &Arc<Self>, target: &PeerAddress) -> Result<(), MeetError> {
-        let unknown = |reason: String| match self.view().joining {
+        let unknown = |reason: String| match self.views.get().joining {
             true => MeetError::NotYet(target.to_string(), reason),
             false => MeetError::Unknown(target.to_string(), reason),
         };
         let met = async {
-            let _turn = self.membership.lock().await;
+            let _turn = self.changing.lock().await;
             loop {
                 match self.meet_once(target).await {
                     Err(JoinError::Busy) => {}
@@ -128,7 +124,7 @@ impl Shared {
     }
 
     async fn meet_once(self: &Arc<Self>, target: &PeerAddress) -> Result<Result<(), MeetError>, JoinError> {
-        let probe = match self.probe(target).await {
+        let probe = match self.members.probe(target).await {
             Ok(probe) => probe,
             Err(error) if error.is_unauthenticated() => {
                 return Ok(Err(MeetError::OtherSecret(target.to_string())));
@@ -136,7 +132,7 @@ impl Shared {
             Err(error) if error.is_denied() => return Err(denied(target, &error)),
             Err(error) => return Ok(Err(MeetError::Unreachable(target.to_string(), error.cause()))),
         };
-        let view = self.view();
+        let view = self.views.get();
         if view.joining {
             return Ok(Err(MeetError::Joining));
         }
@@ -144,7 +140,7 @@ impl Shared {
             return Err(JoinError::Refused(duplicates::refusal(target).to_string()));
         }
         if probe.node_id[..] == view.me.0 || probe.group_id[..] == view.topology.group().0 {
-            self.confirm_address(target, &probe);
+            self.members.confirm_address(target, &probe);
             return Ok(Ok(()));
         }
         if view.is_alone() {
@@ -160,57 +156,38 @@ impl Shared {
         self.invite(target).await.map(Ok)
     }
 
-    /// Asks who is at that address.
-    pub(crate) async fn probe(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
-        self.send_probe(target, with_logins(self.probe_request(target))).await
-    }
-
-    /// Like [`Self::probe`] where only a member's answer matters, so no password is sent.
-    pub(crate) async fn probe_member(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
-        self.send_probe(target, Request::new(self.probe_request(target))).await
-    }
-
-    async fn send_probe(
-        &self,
-        target: &PeerAddress,
-        request: Request<ProbeRequest>,
-    ) -> Result<ProbeResponse, CallError> {
-        let call = |mut client: Client| async move { client.probe(request).await };
-        self.peers.call(target, PROBE_DEADLINE, call).await
-    }
-
     /// Joins the group of the node at that address, if this node is alone. A Join whose fate is unknown is carried on
     /// with in the background.
     pub(crate) async fn join(self: &Arc<Self>, target: &PeerAddress) -> Result<(), JoinError> {
         let joined = self.join_once(target).await;
         if matches!(joined, Err(JoinError::Unknown(_))) {
-            self.resume_join(target.clone());
+            tokio::spawn(Arc::clone(self).resume_join(target.clone()));
         }
         joined
     }
 
     /// Repeats a Join until its fate is known.
-    pub(crate) fn resume_join(self: &Arc<Self>, target: PeerAddress) {
-        let shared = Arc::clone(self);
-        self.runtime.spawn(async move {
-let mut backoff = shared.backoff(RESUME_PAUSE);
-            while shared.view().joining {
-                sleep(Duration::from_millis(backoff.next_ms(PRESUMED_JOINERS))).await;
-                match shared.join_once(&target).await {
-                    Ok(()) => tracing::info!(via = %target, "Joined the cluster"),
-                    Err(JoinError::Refused(text)) => {
-                        tracing::warn!(via = %target, error = %without_code(&text), "Cannot join the cluster");
-                    }
-                    Err(JoinError::Busy) => {}
-                    Err(JoinError::Unknown(reason)) => tracing::warn!(via = %target, %reason, "Cannot join the cluster yet; retrying"),
+    pub(crate) async fn resume_join(self: Arc<Self>, target: PeerAddress) {
+        let mut backoff = self.members.backoff(RESUME_PAUSE);
+        while self.views.get().joining {
+            sleep(Duration::from_millis(backoff.next_ms(PRESUMED_JOINERS))).await;
+            match self.join_once(&target).await {
+                Ok(()) => tracing::info!(via = %target, "Joined the cluster"),
+                Err(JoinError::Refused(text)) => {
+                    tracing::warn!(via = %target, error = %without_code(&text), "Cannot join the cluster");
+                }
+                Err(JoinError::Busy) => {}
+                Err(JoinError::Unknown(reason)) => {
+                    tracing::warn!(via = %target, %reason, "Cannot join the cluster yet; retrying")
                 }
             }
-        });
+        }
     }
 
     async fn join_once(&self, target: &PeerAddress) -> Result<(), JoinError> {
-        let address = self.own_address(resolve(target).await);
-        let begun = self.ask(|answer| Event::BeginJoin(target.to_string(), address, answer)).await;
+        let address = self.members.own_address(resolve(target).await);
+        let begun =
+            self.members.raft.ask(|answer| Event::BeginJoin(target.to_string(), address, answer)).await;
         let joiner = match begun.and_then(|begun| begun) {
             Ok(joiner) => joiner,
             Err(
@@ -228,13 +205,13 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
         match outcome {
             Ok(topology) => {
                 // The answer is as good as the first topology of a stream.
-                self.note_leader_alive();
-                let taken = self.ask(|done| Event::Joined(Box::new(topology), done)).await;
+                self.members.raft.note_leader_alive();
+                let taken = self.members.raft.ask(|done| Event::Joined(Box::new(topology), done)).await;
                 taken.map_err(|error| JoinError::Unknown(error.to_string()))
             }
             Err(error @ JoinError::Unknown(_)) => Err(error),
             Err(error @ (JoinError::Refused(_) | JoinError::Busy)) => {
-                let _ = self.ask(Event::AbandonJoin).await;
+                let _ = self.members.raft.ask(Event::AbandonJoin).await;
                 Err(error)
             }
         }
@@ -246,9 +223,10 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
         // Only the change is read: the member that admits the node proposes it under a number of its own.
         let proposal = Proposal { id: ProposalId { node: me, seq: 0 }, changes };
         let request = JoinRequest { proposal: proposal.encode().into() };
-        let call =
-            |mut client: Client| async move { client.join(self.layout.announce(with_logins(request))).await };
-        let response = match self.peers.call(target, JOIN_DEADLINE, call).await {
+        let call = |mut client: Client| async move {
+            client.join(self.proposer.layout.announce(with_logins(request))).await
+        };
+        let response = match self.members.peers.call(target, JOIN_DEADLINE, call).await {
             Ok(response) => response,
             Err(error) if error.is_unauthenticated() => {
                 return Err(JoinError::Refused(MeetError::OtherSecret(target.to_string()).to_string()));
@@ -274,16 +252,16 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
 
     /// Invites the node at that address, which is alone, to join this node's group.
     pub(super) async fn invite(&self, target: &PeerAddress) -> Result<(), JoinError> {
-        let address = self.own_address(resolve(target).await);
+        let address = self.members.own_address(resolve(target).await);
         let request = InviteRequest {
-            group_id: self.view().topology.group().0.to_vec().into(),
+            group_id: self.views.get().topology.group().0.to_vec().into(),
             address: Some(NodeAddress { host: address.host, cluster_port: address.bus_port.into() }),
         };
         let call = |mut client: Client| async move { client.invite(with_logins(request)).await };
-        let response = self.peers.call(target, INVITE_DEADLINE, call).await;
+        let response = self.members.peers.call(target, INVITE_DEADLINE, call).await;
         match response.map_err(|error| JoinError::Unknown(error.cause()))?.outcome {
             Some(invite_response::Outcome::Joined(index)) => {
-                self.await_applied(LogIndex(index)).await;
+                self.views.await_applied(LogIndex(index)).await;
                 Ok(())
             }
             Some(invite_response::Outcome::Refused(text)) => Err(JoinError::Refused(text)),
@@ -298,22 +276,22 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
         group: GroupId,
         inviter: PeerAddress,
     ) -> Result<LogIndex, JoinError> {
-        if self.is_proxy_only {
+        if self.members.is_proxy_only {
             return Err(JoinError::Refused(super::proxy_only::REFUSAL.to_owned()));
         }
-        let _turn = self.membership.lock().await;
-        let view = self.view();
+        let _turn = self.changing.lock().await;
+        let view = self.views.get();
         if view.topology.group() != group {
             if !view.is_alone() {
                 let count = u32::try_from(view.topology.nodes().len()).unwrap_or(u32::MAX);
                 // Who invites is reached from here, so it may know this node by the address on that side.
-                let here = PeerAddress::from(&self.own_address(resolve(&inviter).await));
+                let here = PeerAddress::from(&self.members.own_address(resolve(&inviter).await));
                 let refusal = MeetError::TwoClusters(here.to_string(), count);
                 return Err(JoinError::Refused(refusal.to_string()));
             }
             self.join(&inviter).await?;
         }
-        Ok(self.view().topology.applied())
+        Ok(self.views.get().topology.applied())
     }
 
     /// Makes that node a member of this node's group. `met_at`: the local address that the node reached us at.
@@ -322,10 +300,10 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
         joiner: &Joiner,
         met_at: Option<IpAddr>,
     ) -> Result<Arc<Topology>, JoinError> {
-        if self.view().is_alone() {
+        if self.views.get().is_alone() {
             self.founding.listen().await;
         }
-        let view = self.view();
+        let view = self.views.get();
         if view.joining {
             return Err(JoinError::Busy);
         }
@@ -343,10 +321,10 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
             self.propose_in_batch(join).await
         } else {
             changes.push(join);
-            self.propose(changes).await
+            self.proposer.propose(changes).await
         };
         match outcome {
-            Ok(_) => Ok(Arc::clone(&self.view().topology)),
+            Ok(_) => Ok(Arc::clone(&self.views.get().topology)),
             Err(ProposeError::Rejected(text)) => Err(JoinError::Refused(text)),
             Err(
                 error @ (ProposeError::Unavailable
@@ -362,11 +340,11 @@ let mut backoff = shared.backoff(RESUME_PAUSE);
 
     /// The address of this node, if it did not know a better one than the loopback until somebody met it elsewhere.
     fn better_address(&self, met_at: IpAddr) -> Option<Address> {
-        let view = self.view();
+        let view = self.views.get();
         let known = &view.topology.node(view.me).filter(|_| view.is_registered())?.address;
         let is_loopback = known.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        let better = self.announce.is_without_host() && is_loopback && !met_at.is_loopback();
-        better.then(|| self.announce.address(|| met_at.to_canonical().to_string()))
+        let better = self.members.announce.is_without_host() && is_loopback && !met_at.is_loopback();
+        better.then(|| self.members.announce.address(|| met_at.to_canonical().to_string()))
     }
 }
 

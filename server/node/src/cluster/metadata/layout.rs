@@ -12,7 +12,7 @@ use nuthatch_engine::Engine;
 use tokio::time::sleep;
 use tonic::Request;
 
-use super::shared::{Shared, View};
+use super::{Shared, View};
 use crate::effects::Effects;
 
 const RETRY: Duration = Duration::from_millis(100);
@@ -136,23 +136,25 @@ impl NodeLayout {
 /// In the single layout, a blank node that has no other seed to wait for becomes the primary. This happens only at
 /// startup, so a node that is removed from its cluster takes no writes.
 pub(crate) fn found_alone(shared: &Arc<Shared>, seeds: usize) {
-    if shared.layout.configured != Layout::Single || seeds > 1 || !is_blank(&shared.view().topology) {
+    if shared.proposer.layout.configured != Layout::Single || seeds > 1 || !is_blank(&shared.view().topology)
+    {
         return;
     }
-    shared.founding.begin();
+    shared.membership.founding.begin();
     let task = Arc::clone(shared);
     shared.runtime.spawn(async move {
-        task.founding.listen().await;
+        task.membership.founding.listen().await;
         while let Some(view) = Some(task.view()).filter(|view| is_blank(&view.topology)) {
-            let may_found = !view.joining && !task.will_join() && task.founding.caller().is_none();
+            let may_found =
+                !view.joining && !task.membership.will_join() && task.membership.founding.caller().is_none();
             let changes = form_single_shard(&view.topology, |_| may_found && view.is_registered());
             if !changes.is_empty()
-                && let Err(error) = task.propose(changes).await
+                && let Err(error) = task.proposer.propose(changes).await
             {
                 tracing::debug!(%error, "Slots not assigned yet");
             }
             sleep(RETRY).await;
         }
-        task.founding.end();
+        task.membership.founding.end();
     });
 }

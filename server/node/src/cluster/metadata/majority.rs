@@ -5,7 +5,7 @@ use std::sync::Arc;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::Role;
 
-use super::shared::Shared;
+use super::Members;
 
 const REMEDY: &str = "Start the missing nodes, use CLUSTER MEET if their addresses changed, or run `nuthatch recover` if \
                       they are lost for good";
@@ -18,24 +18,24 @@ pub struct NoMajority {
     voters: usize,
 }
 
-impl Shared {
+impl Members {
     /// Whether this node has no leader because too few voters answer its probes.
     pub(crate) fn missing_majority(&self) -> Option<NoMajority> {
-        let view = self.view();
+        let view = self.views.get();
         let members = view.topology.nodes_in_role(Role::Voter);
         let voters = members.clone().count() + view.topology.departing().len();
         let reachable = members.filter(|node| !self.presence.is_missing(node.id)).count();
-        (self.contact(&view) == MetadataContact::Lost && reachable <= voters / 2)
+        (self.raft.contact(&view) == MetadataContact::Lost && reachable <= voters / 2)
             .then_some(NoMajority { reachable, voters })
     }
 }
 
 /// Logs each loss of the majority.
-pub(crate) async fn log_losses(shared: Arc<Shared>) {
+pub(crate) async fn log_losses(members: Arc<Members>) {
     let mut logged = None;
     loop {
-        shared.probes.next_turn().await;
-        let missing = shared.missing_majority();
+        members.probes.next_turn().await;
+        let missing = members.missing_majority();
         if let Some(NoMajority { reachable, voters }) = missing.filter(|_| missing != logged) {
             tracing::warn!(reachable, voters, "The metadata group has no majority. {REMEDY}");
         }

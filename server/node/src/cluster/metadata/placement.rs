@@ -7,8 +7,8 @@ use nuthatch_cluster::internal::{Property, Step, TopologyChange, assign_replicas
 use nuthatch_cluster::placement::{self, Swap};
 use tokio::time::sleep;
 
-use super::presence;
-use super::shared::{MemberOptions, Shared, View};
+use super::propose::Proposer;
+use super::{MemberOptions, Members, Shared, View, Views, presence};
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -16,9 +16,9 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 const QUIET: Duration = Duration::from_secs(3);
 
 /// Keeps this node's profile, ports and databases in the topology equal to its configuration.
-pub(crate) async fn publish_profile(shared: Arc<Shared>) {
+pub(crate) async fn publish_profile(proposer: Arc<Proposer>) {
     let due = |view: &View| {
-        let MemberOptions { profile, ports, machine, .. } = shared.options.lock().clone();
+        let MemberOptions { profile, ports, machine, .. } = proposer.views.options.lock().clone();
         let node = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining)?;
         let mut changes = TopologyChange::publish_ports(&view.topology, view.me, ports);
         changes.extend(
@@ -27,12 +27,12 @@ pub(crate) async fn publish_profile(shared: Arc<Shared>) {
         if property::machine(&view.topology, view.me) != machine.as_deref() {
             changes.push(Property::Machine(view.me, machine).into());
         }
-        changes.extend(shared.layout.unpublished(view));
+        changes.extend(proposer.layout.unpublished(view));
         changes.retain(|change| view.topology.check_min_version(change).is_ok());
         (!changes.is_empty()).then_some(changes)
     };
-    while let Some(changes) = shared.until(due).await {
-        if let Err(error) = shared.propose(changes).await {
+    while let Some(changes) = proposer.views.until(due).await {
+        if let Err(error) = proposer.propose(changes).await {
             tracing::debug!(%error, "Zone and failover options not published yet");
         }
         sleep(PUBLISH_INTERVAL).await;
@@ -41,8 +41,8 @@ pub(crate) async fn publish_profile(shared: Arc<Shared>) {
 
 /// The cluster's `cluster-replicas`, or the higher one of a node that awaits its role. New nodes get a raised count
 /// before the old ones restart, and must not found a shard meanwhile.
-pub(crate) fn wanted_replicas(shared: &Shared, view: &View) -> usize {
-    let (topology, own) = (&view.topology, shared.options.lock().replicas);
+pub(crate) fn wanted_replicas(views: &Views, view: &View) -> usize {
+    let (topology, own) = (&view.topology, views.options.lock().replicas);
     let agreed = topology.setting(placement::REPLICAS).and_then(|number| number.parse().ok()).unwrap_or(own);
     let spares = nuthatch_cluster::rebalance::takers(topology)
         .filter(|shard| shard.replicas.is_empty() && shard.weight > 0 && !topology.has_slots(shard.id));
@@ -55,39 +55,39 @@ pub(crate) fn wanted_replicas(shared: &Shared, view: &View) -> usize {
 
 /// What the leader can do now for the stored drains and removals.
 pub(crate) fn removal_steps(shared: &Shared, view: &View) -> Vec<Step> {
-    let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
-    let copies = wanted_replicas(shared, view).max(1).saturating_add(1).max(min_copies);
-    next_steps(&view.topology, copies, |node| !shared.presence.is_missing(node))
+    let min_copies = shared.views.rules().policy.agreed(&view.topology).min_insync;
+    let copies = wanted_replicas(&shared.views, view).max(1).saturating_add(1).max(min_copies);
+    next_steps(&view.topology, copies, |node| !shared.members.presence.is_missing(node))
 }
 
 /// The changes that give every shard `cluster-replicas` replicas. The planner makes them before it hands out slots.
 pub(super) fn missing_replicas(shared: &Shared, view: &View) -> Vec<TopologyChange> {
-    let wanted = wanted_replicas(shared, view);
-    let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
-    assign_replicas(&view.topology, wanted, min_copies, |node| !shared.presence.is_missing(node))
+    let wanted = wanted_replicas(&shared.views, view);
+    let min_copies = shared.views.rules().policy.agreed(&view.topology).min_insync;
+    assign_replicas(&view.topology, wanted, min_copies, |node| !shared.members.presence.is_missing(node))
 }
 
 /// Runs on every node and acts on the metadata leader.
 pub(crate) async fn spread_replicas(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     loop {
-        shared.until_leader().await;
+        shared.views.until_leader().await;
         let changed = shared.view().topology.changed();
         sleep(QUIET).await;
         let view = Arc::clone(&views.borrow_and_update());
         if !view.leads {
             continue;
         }
-        let min_copies = shared.rules().policy.agreed(&view.topology).min_insync;
+        let min_copies = shared.views.rules().policy.agreed(&view.topology).min_insync;
         let Some(swap) = placement::next_swap(&view.topology, min_copies) else {
             let _ = views.changed().await;
             continue;
         };
-        if !primaries_answer(&shared, swap).await || shared.view().topology.changed() != changed {
+        if !primaries_answer(&shared.members, swap).await || shared.view().topology.changed() != changed {
             continue;
         }
         let [first, second] = swap.replicas.map(|(replica, _)| replica.id);
-        match shared.propose(TopologyChange::swap(&swap)).await {
+        match shared.proposer.propose(TopologyChange::swap(&swap)).await {
             Ok(_) => {
                 tracing::info!(%first, %second, "Swapped two replicas to spread their shards over zones or machines")
             }
@@ -97,10 +97,12 @@ pub(crate) async fn spread_replicas(shared: Arc<Shared>) {
 }
 
 /// The topology shows a failure only after a timeout, and the replica of a dead primary must keep its data.
-async fn primaries_answer(shared: &Arc<Shared>, swap: Swap<'_>) -> bool {
+async fn primaries_answer(members: &Arc<Members>, swap: Swap<'_>) -> bool {
     for (_, shard) in swap.replicas {
-        let Some(primary) = shared.view().topology.node(shard.primary.node).cloned() else { return false };
-        let answer = shared.probe_member(&shared.address_of(&primary)).await;
+        let Some(primary) = members.views.get().topology.node(shard.primary.node).cloned() else {
+            return false;
+        };
+        let answer = members.probe_member(&members.address_of(&primary)).await;
         if !answer.is_ok_and(|answer| presence::process_of(&answer) == Some(primary.process)) {
             return false;
         }

@@ -28,8 +28,7 @@ use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::schedule::Schedule;
 use self::schedule::Turns;
-use super::shared::{Event, Shared};
-use super::{discovery, succession};
+use super::{Event, Members, discovery, succession};
 use crate::sys::clock;
 use crate::transport::peers::PeerAddress;
 
@@ -245,32 +244,32 @@ impl Presence {
 }
 
 /// Looks for as long as the process lives.
-pub(crate) async fn look(shared: Arc<Shared>) {
-    let (mut turns, mut next) = (Turns::new(&shared), 0);
+pub(crate) async fn look(members: Arc<Members>) {
+    let (mut turns, mut next) = (Turns::new(&members), 0);
     // Nobody's turn waits for one that is silent, and that one has one question open at a time.
     let mut open: HashMap<NodeId, JoinHandle<bool>> = HashMap::new();
     let mut searches: HashMap<NodeId, JoinHandle<()>> = HashMap::new();
     loop {
-        let view = shared.view();
+        let view = members.views.get();
         // Only the leader probes proxy-only nodes, and must not go by notes from an earlier term.
-        shared.presence.retain(|id| {
+        members.presence.retain(|id| {
             view.topology.node(id).is_some() && (view.leads || !view.topology.is_proxy_node(id))
         });
-        let chosen = Turns::targets(&shared, &view, &mut next);
+        let chosen = Turns::targets(&members, &view, &mut next);
         let began = Instant::now();
         for (place, node) in (0..).zip(chosen.iter().filter_map(|id| view.topology.node(*id))) {
             if place > 0 && !turns.is_idle() {
                 sleep_until(began + INTERVAL * place / chosen.len() as u32).await;
             }
             open.retain(|_, question| !question.is_finished());
-            open.entry(node.id).or_insert_with(|| tokio::spawn(ask(Arc::clone(&shared), node.clone())));
+            open.entry(node.id).or_insert_with(|| tokio::spawn(ask(Arc::clone(&members), node.clone())));
             searches.retain(|_, search| !search.is_finished());
-            if shared.presence.is_missing(node.id) {
-                let search = || tokio::spawn(discovery::search(Arc::clone(&shared), node.clone()));
+            if members.presence.is_missing(node.id) {
+                let search = || tokio::spawn(discovery::search(Arc::clone(&members), node.clone()));
                 searches.entry(node.id).or_insert_with(search);
             }
         }
-        turns.finish(&shared, view, began).await;
+        turns.finish(&members, view, began).await;
     }
 }
 
@@ -280,35 +279,35 @@ pub(super) fn process_of(answer: &ProbeResponse) -> Option<ProcessId> {
 }
 
 /// Whether it answers.
-pub(crate) async fn ask(shared: Arc<Shared>, node: Node) -> bool {
-    let address = shared.address_of(&node);
-    shared.presence.ask(node.id, clock::now());
-    let answer = shared.probe_member(&address).await.ok().filter(|answer| answer.node_id[..] == node.id.0);
+pub(crate) async fn ask(members: Arc<Members>, node: Node) -> bool {
+    let address = members.address_of(&node);
+    members.presence.ask(node.id, clock::now());
+    let answer = members.probe_member(&address).await.ok().filter(|answer| answer.node_id[..] == node.id.0);
     if let Some(answer) = &answer {
-        succession::follow(&shared, &address, answer).await;
+        succession::follow(&members, &address, answer).await;
     }
-    let topology = &shared.view().topology;
+    let topology = &members.views.get().topology;
     // A version 1 node is shut out of a later cluster but keeps running, and must not look healthy.
     let is_supported =
         |answer: &ProbeResponse| answer.max_version.is_some() || topology.version() == ClusterVersion::V1;
     let answer = answer.filter(|answer| answer.group_id[..] == topology.group().0 && is_supported(answer));
     let offset = answer.as_ref().map(|answer| ReplicationOffset(answer.replication_offset));
-    shared.presence.answer(node.id, clock::now(), offset);
+    members.presence.answer(node.id, clock::now(), offset);
     if let Some(answer) = answer {
         let version = process_of(&answer).zip(answer.max_version.map(ClusterVersion));
         let heard = (process_of(&answer) == Some(node.process)).then(|| (node.process, Instant::now()));
-        shared.presence.0.lock().entry(node.id).and_modify(|note| {
+        members.presence.0.lock().entry(node.id).and_modify(|note| {
             (note.version, note.heard) = (version, heard.or(note.heard));
             note.asked_again.take_if(|_| heard.is_some());
         });
-        answer.found.into_iter().for_each(|found| shared.note_candidate(&found.node_id, found.address));
+        answer.found.into_iter().for_each(|found| members.note_candidate(&found.node_id, found.address));
     }
-    if offset.is_none() && !schedule::is_sparse(&shared.view()) {
-        shared.probes.hurry();
+    if offset.is_none() && !schedule::is_sparse(&members.views.get()) {
+        members.probes.hurry();
     }
-    if offset.is_some() && shared.view().leads && topology.shard_of(node.id).is_some() {
+    if offset.is_some() && members.views.get().leads && topology.shard_of(node.id).is_some() {
         // A full queue drops the news; the next turn brings it again.
-        let _ = shared.tell(Event::HeardFrom(node.raft_id));
+        let _ = members.raft.tell(Event::HeardFrom(node.raft_id));
     }
     offset.is_some()
 }

@@ -4,7 +4,7 @@
 //! leader or from its own topology; the topology applies it once, however often it stands in the log. So a leader that
 //! dies with the answer costs a repetition, not certainty.
 //!
-//! Invariants: [`Shared::propose`] ends within [`DEADLINE`]; after `Ok` the change is applied on this node; a proposal that
+//! Invariants: [`Proposer::propose`] ends within [`DEADLINE`]; after `Ok` the change is applied on this node; a proposal that
 //! is waited for is never so far behind the newest that the topology could forget what became of it (`numbers`).
 
 use std::future::pending;
@@ -13,30 +13,32 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::internal::{KnownError, Proposal, TopologyChange};
-use nuthatch_cluster::topology::{GroupId, Node, Outcome, ProposalId, Rejected, Role};
+use nuthatch_cluster::topology::{Node, Outcome, ProposalId, Rejected};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::layout::NodeLayout;
 use super::majority::NoMajority;
-use super::numbers::TooMany;
-use super::shared::{Event, NotTaken, Shared, View};
-use crate::sys::clock;
+use super::numbers::{ProposalNumbers, TooMany};
+use super::{Event, Members, NotTaken, View, Views};
 use crate::transport::peers::{Client, PeerAddress, Peers};
 
 /// How long a proposal may take, elections included.
 const DEADLINE: Duration = Duration::from_secs(5);
+
+/// How many proposals a leader works on at once. Further ones wait outside the queue, so that Raft's messages find space
+/// there and no round takes long.
+const PROPOSALS_MAX: usize = 64;
 
 /// How long one leader may take to answer.
 const ATTEMPT: Duration = Duration::from_millis(1500);
 
 /// After how long without an answer the next voter is asked as well.
 const NEXT_VOTER: Duration = Duration::from_millis(100);
-
-/// How long a node that leaves waits until the group can do without it: a few elections and changes of members.
-pub(crate) const DISMISSAL: Duration = Duration::from_secs(10);
 
 /// How long to wait between two attempts if nothing changes.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -124,20 +126,36 @@ pub(crate) enum Unanswered {
     Deadline,
 }
 
-impl Shared {
+pub(crate) struct Proposer {
+    pub(super) views: Arc<Views>,
+    pub(super) members: Arc<Members>,
+    /// The first proposal of a cluster also stores its layout.
+    pub(crate) layout: NodeLayout,
+    numbers: ProposalNumbers,
+    permits: Semaphore,
+}
+
+impl Proposer {
+    /// `first_seq` must be random: no two runs of a node may use the same numbers for proposals.
+    pub(crate) fn new(members: Arc<Members>, layout: NodeLayout, first_seq: u64) -> Self {
+        let views = Arc::clone(&members.views);
+        let numbers = ProposalNumbers::new(first_seq);
+        Self { views, members, layout, numbers, permits: Semaphore::new(PROPOSALS_MAX) }
+    }
+
     /// Makes these changes, all or none, and waits until they are applied here.
     pub(crate) async fn propose(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
-        let changes = self.layout.founding_changes(&self.view()).into_iter().chain(changes).collect();
+        let changes = self.layout.founding_changes(&self.views.get()).into_iter().chain(changes).collect();
         let applied = async {
             let outcome = self.decide_in_turn(changes).await?;
-            self.await_applied(outcome.index()).await;
+            self.views.await_applied(outcome.index()).await;
             verdict(outcome)
         };
         timeout(DEADLINE, applied).await.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
     fn timed_out(&self) -> ProposeError {
-        self.missing_majority().map_or(ProposeError::Unavailable, ProposeError::NoMajority)
+        self.members.missing_majority().map_or(ProposeError::Unavailable, ProposeError::NoMajority)
     }
 
     /// Makes these changes and waits for the leader's word only: this node may never apply them.
@@ -152,11 +170,11 @@ impl Shared {
     /// Proposes under a number of its own, which is given back when the outcome is known, or nobody waits for it.
     async fn decide_in_turn(&self, changes: Vec<TopologyChange>) -> Result<Outcome, ProposeError> {
         let turn = self.numbers.take().await.map_err(|TooMany| ProposeError::Busy)?;
-        let id = ProposalId { node: self.view().me, seq: turn.number() };
+        let id = ProposalId { node: self.views.get().me, seq: turn.number() };
         let leaves = changes.contains(&TopologyChange::Leave { node: id.node });
         let proposal = Proposal { id, changes };
         loop {
-            let before = self.view();
+            let before = self.views.get();
             let outcome = self.decide(&proposal).await?;
             if leaves || !self.is_in_doubt(&before, &outcome).await {
                 return Ok(outcome);
@@ -167,7 +185,7 @@ impl Shared {
     /// Waits for an applied change to arrive here. If a forced recovery comes first, the change may have been lost.
     async fn is_in_doubt(&self, before: &View, outcome: &Outcome) -> bool {
         let &Outcome::Applied(index) = outcome else { return false };
-        let mut views = self.subscribe();
+        let mut views = self.views.subscribe();
         let (group, origin) = (before.topology.group(), before.topology.origin());
         let arrived =
             views.wait_for(|view| view.topology.applied() >= index || view.topology.group() != group).await;
@@ -196,56 +214,8 @@ impl Shared {
     /// Makes these changes, however long that takes: unlike a proposal that was given up, they are not made later.
     pub(crate) async fn insist(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
         let outcome = self.decide_changes(changes).await;
-        self.await_applied(outcome.index()).await;
+        self.views.await_applied(outcome.index()).await;
         verdict(outcome)
-    }
-
-    /// Takes this node out of its group and lets it begin anew, alone; if `hard`, under a new id.
-    pub(crate) async fn reset(&self, hard: bool) -> Result<(), ProposeError> {
-        let _turn = self.membership.lock().await;
-        let view = self.view();
-        if !view.is_alone() {
-            let left = match view.topology.node(view.me) {
-                Some(_) => self.leave(&view).await?,
-                // It was forgotten while it did not look.
-                None => view.topology.applied(),
-            };
-            self.await_dismissal(view.topology.group(), left).await?;
-        }
-        self.ask(|done| Event::Reset(hard, done)).await.map_err(|_| ProposeError::Unavailable)
-    }
-
-    /// Takes this node out of the topology; the index at which it was out.
-    async fn leave(&self, view: &View) -> Result<LogIndex, ProposeError> {
-        if view.topology.nodes_in_role(Role::Voter).all(|voter| voter.id == view.me) {
-            let others = view.topology.nodes().filter(|node| node.id != view.me);
-            let seen = self.presence.peers(others, clock::now(), self.rules().node_timeout);
-            if !seen.values().any(|peer| peer.connected) {
-                return Err(ProposeError::NoSuccessor);
-            }
-        }
-        match self.propose_and_leave(vec![TopologyChange::Leave { node: view.me }]).await {
-            // It was forgotten in the meantime.
-            Err(ProposeError::OtherGroup) => Ok(view.topology.applied()),
-            Err(error) if error.is(Rejected::UnknownNode(view.me)) => Ok(view.topology.applied()),
-            left => left,
-        }
-    }
-
-    /// Waits until the group that this node has left counts on it no more: only then may its disk be cleared, because a
-    /// majority could not be had, or not know what was agreed, without it.
-    pub(crate) async fn await_dismissal(&self, group: GroupId, left: LogIndex) -> Result<(), ProposeError> {
-        let dismissed = |view: &Arc<View>| view.topology.group() != group || view.is_dismissed(left);
-        if timeout(DISMISSAL, self.subscribe().wait_for(dismissed)).await.is_ok() {
-            return Ok(());
-        }
-        // A node that was removed while it was away hears of no leader any more, and a learner that none sends to may
-        // have missed the last word. Neither is needed for anything.
-        let view = self.view();
-        match view.part {
-            Role::Voter if view.leader.is_some() => Err(ProposeError::StillVoter),
-            Role::Voter | Role::Learner | Role::Watcher => Ok(()),
-        }
     }
 
     /// Gives a slot of this node that has no keys to another node's shard. No key can come in meanwhile.
@@ -255,9 +225,9 @@ impl Shared {
         to: NodeId,
         also: Option<TopologyChange>,
     ) -> Result<(), GiveError> {
-        let empty =
-            self.ask(|answer| Event::Hold(slot, answer)).await.map_err(|_| ProposeError::Unavailable)?;
-        let expected = self.view().topology.owner(slot).map(|shard| shard.id);
+        let held = self.members.raft.ask(|answer| Event::Hold(slot, answer)).await;
+        let empty = held.map_err(|_| ProposeError::Unavailable)?;
+        let expected = self.views.get().topology.owner(slot).map(|shard| shard.id);
         let given = if empty {
             let change = TopologyChange::SetSlotNode { slot, node: to, expected };
             self.propose([change].into_iter().chain(also).collect())
@@ -269,23 +239,17 @@ impl Shared {
         };
         // The gate must not stay shut because the queue is full, and whoever is told that the slot stays may write to it at
         // once.
-        while self.ask(|done| Event::Release(slot, done)).await == Err(NotTaken::Full) {
+        while self.members.raft.ask(|done| Event::Release(slot, done)).await == Err(NotTaken::Full) {
             sleep(PAUSE).await;
         }
         given
     }
 
-    /// Waits until this node has applied the log up to that index.
-    pub(crate) async fn await_applied(&self, index: LogIndex) {
-        // An error means that the metadata thread is gone, and the process with it.
-        let _ = self.subscribe().wait_for(|view| view.topology.applied() >= index).await;
-    }
-
     /// Repeats the proposal until its outcome is known, in the cluster in which it was made.
     async fn decide(&self, proposal: &Proposal) -> Result<Outcome, ProposeError> {
-        let mut views = self.subscribe();
+        let mut views = self.views.subscribe();
         let origin = views.borrow().topology.origin();
-        let mut backoff = self.backoff(PAUSE);
+        let mut backoff = self.members.backoff(PAUSE);
         loop {
             let view = Arc::clone(&views.borrow_and_update());
             let group = view.topology.group();
@@ -309,14 +273,14 @@ impl Shared {
             }
             // A large cluster changes all the time while it is overloaded.
             let is_news = |now: &Arc<View>| changed(now) || !(now.is_large() || Arc::ptr_eq(now, &view));
-            let _ = timeout(self.retry_delay(&mut backoff), views.wait_for(is_news)).await;
+            let _ = timeout(self.members.retry_delay(&mut backoff), views.wait_for(is_news)).await;
         }
     }
 
     /// Hands the proposal to the leader once; `hops` nodes have forwarded it before. Whoever waits for the answer learns
     /// at once that the leader is gone, and asks again.
     pub(crate) async fn submit(&self, proposal: &Proposal, hops: u32) -> Result<Outcome, Unanswered> {
-        let mut views = self.subscribe();
+        let mut views = self.views.subscribe();
         let view = Arc::clone(&views.borrow_and_update());
         tokio::select! {
             answer = timeout(ATTEMPT, self.attempt(&view, proposal, hops)) => {
@@ -329,17 +293,17 @@ impl Shared {
     async fn attempt(&self, view: &View, proposal: &Proposal, hops: u32) -> Result<Outcome, Unanswered> {
         let group = view.topology.group();
         if view.leads {
-            if let Some(error) =
-                self.refuse_duplicate(proposal).await?.or(self.refuse_proxy_node(proposal).await)
-            {
+            let duplicate = self.members.refuse_duplicate(proposal).await?.map(|error| error.to_string());
+            if let Some(error) = duplicate.or(self.members.refuse_proxy_node(proposal).await) {
                 return Ok(Outcome::Rejected { index: LogIndex(0), error });
             }
-            let _permit = self.proposal_permits.acquire().await;
+            let _permit = self.permits.acquire().await;
             // A retry must not cost every node another entry.
-            if let Some(outcome) = self.view().topology.outcome(proposal.id) {
+            if let Some(outcome) = self.views.get().topology.outcome(proposal.id) {
                 return Ok(outcome.clone());
             }
-            let outcome = self.ask(|answer| Event::Propose(group, proposal.clone(), answer)).await??;
+            let outcome =
+                self.members.raft.ask(|answer| Event::Propose(group, proposal.clone(), answer)).await??;
             return Ok(outcome);
         }
         let request = ProposeRequest {
@@ -350,7 +314,8 @@ impl Shared {
         };
         match view.other_leader() {
             Some(leader) => {
-                let (outcome, _) = hand(Arc::clone(&self.peers), self.address_of(leader), request).await?;
+                let (outcome, _) =
+                    hand(Arc::clone(&self.members.peers), self.members.address_of(leader), request).await?;
                 Ok(outcome)
             }
             // The one that asks has others to ask.
@@ -362,19 +327,20 @@ impl Shared {
     /// Hands the proposal to one voter after the other, as this node hears no leader, until one has the outcome. Those
     /// asked first may be gone, or wait for a leader that is, so nobody's answer is waited for before the next is asked.
     async fn ask_voters(&self, view: &View, request: &ProposeRequest) -> Result<Outcome, Unanswered> {
-        let first = self.presumed_leader(view);
+        let first = self.members.raft.presumed_leader(view);
         let is_further = |node: &&Node| first.is_none_or(|first| first.id != node.id);
         let voters = first.into_iter().chain(view.other_voters().filter(is_further));
-        let voters: Vec<PeerAddress> = voters.map(|node| self.address_of(node)).collect();
+        let voters: Vec<PeerAddress> = voters.map(|node| self.members.address_of(node)).collect();
         // A slow leader of a large cluster must not get each proposal through every voter.
-        let first_delay = if view.is_large() || self.is_proxy_only { ATTEMPT / 3 } else { NEXT_VOTER };
-        let (mut asked, mut backoff) = (JoinSet::new(), self.backoff(first_delay));
+        let first_delay =
+            if view.is_large() || self.members.is_proxy_only { ATTEMPT / 3 } else { NEXT_VOTER };
+        let (mut asked, mut backoff) = (JoinSet::new(), self.members.backoff(first_delay));
         for voter in voters.iter().cycle() {
-            asked.spawn(hand(Arc::clone(&self.peers), voter.clone(), request.clone()));
+            asked.spawn(hand(Arc::clone(&self.members.peers), voter.clone(), request.clone()));
             if let Ok((outcome, topology)) =
-                timeout(self.retry_delay(&mut backoff), first_answer(&mut asked)).await
+                timeout(self.members.retry_delay(&mut backoff), first_answer(&mut asked)).await
             {
-                self.learn(&topology);
+                self.members.raft.learn(&topology);
                 return Ok(outcome);
             }
         }

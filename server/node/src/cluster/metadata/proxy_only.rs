@@ -15,11 +15,10 @@ use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{sleep, timeout};
 
-use super::identity;
 use super::join::{resolve, without_code};
+use super::members::SURVEY_TIMEOUT;
 use super::seeds::ask_seed;
-use super::shared::{Event, Shared, View};
-use super::succession::SURVEY_TIMEOUT;
+use super::{Event, Members, Shared, View, identity};
 use crate::transport::credentials::with_logins;
 use crate::transport::peers::{Client, PeerAddress};
 
@@ -44,34 +43,35 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keeps this node in its cluster until it leaves.
 pub(crate) async fn stay_joined(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
-    let mut backoff = shared.backoff(RETRY);
-    shared.founding.begin();
+    let mut backoff = shared.members.backoff(RETRY);
+    shared.membership.founding.begin();
     loop {
         let view = shared.view();
-        if view.is_proxy_node() && shared.contact(&view) == MetadataContact::Valid {
+        if view.is_proxy_node() && shared.raft.contact(&view) == MetadataContact::Valid {
             backoff.reset();
-            shared.founding.set_error(None);
+            shared.membership.founding.set_error(None);
             let is_forgotten = |view: &View| (!view.is_proxy_node()).then_some(());
-            let _ = timeout(CHECK_INTERVAL, shared.until(is_forgotten)).await;
+            let _ = timeout(CHECK_INTERVAL, shared.views.until(is_forgotten)).await;
             continue;
         }
         let error = join(&shared, &seeds).await.err();
-        if error.is_some() && error != shared.founding.error() {
+        if error.is_some() && error != shared.membership.founding.error() {
             tracing::warn!(error, "Cannot join the cluster yet; retrying");
         }
-        shared.founding.set_error(error);
-        sleep(shared.retry_delay(&mut backoff)).await;
+        shared.membership.founding.set_error(error);
+        sleep(shared.members.retry_delay(&mut backoff)).await;
     }
 }
 
 async fn join(shared: &Shared, seeds: &[PeerAddress]) -> Result<(), String> {
-    let (member, answer) = find_member(shared, seeds).await?;
+    let (member, answer) = find_member(&shared.members, seeds).await?;
     let own = Arc::clone(&shared.view().topology);
     if answer.group_id[..] != own.group().0 || answer.changed > Some(own.changed().0) {
         let topology = fetch(shared, &member).await.map_err(|reason| format!("{member}: {reason}"))?;
-        shared.ask(|done| Event::Adopt(Box::new(topology), done)).await.map_err(|error| error.to_string())?;
+        let adopted = shared.raft.ask(|done| Event::Adopt(Box::new(topology), done)).await;
+        adopted.map_err(|error| error.to_string())?;
     }
-    let _turn = shared.membership.lock().await;
+    let _turn = shared.membership.changing.lock().await;
     let view = shared.view();
     if view.is_proxy_node() {
         return Ok(());
@@ -81,32 +81,35 @@ async fn join(shared: &Shared, seeds: &[PeerAddress]) -> Result<(), String> {
         shard: identity::shard_id().map_err(|error| error.to_string())?,
         storage: view.storage,
         process: view.process,
-        address: shared.own_address(resolve(&member).await),
+        address: shared.members.own_address(resolve(&member).await),
         slots: Vec::new(),
     };
-    let joined = shared.propose(vec![TopologyChange::JoinProxy { joiner }]).await;
+    let joined = shared.proposer.propose(vec![TopologyChange::JoinProxy { joiner }]).await;
     joined.map_err(|error| without_code(&error.to_string()).to_owned())?;
     tracing::info!(via = %member, "Joined the cluster as a proxy-only node");
     Ok(())
 }
 
 /// The best informed node of this node's cluster. Only if none answers, a seed of another cluster will do.
-async fn find_member(shared: &Shared, seeds: &[PeerAddress]) -> Result<(PeerAddress, ProbeResponse), String> {
-    let view = shared.view();
+async fn find_member(
+    members: &Members,
+    seeds: &[PeerAddress],
+) -> Result<(PeerAddress, ProbeResponse), String> {
+    let view = members.views.get();
     let own = &view.topology;
     let is_of_own_cluster = |answer: &ProbeResponse| {
         answer.group_id[..] == own.group().0
             || (answer.generation > own.generation()
                 && own.nodes().any(|node| answer.node_id[..] == node.id.0))
     };
-    let mut members: Vec<_> = own.nodes().filter(|node| node.id != view.me).collect();
-    members.sort_by_key(|node| node.role != Role::Voter);
-    let members = members.into_iter().take(MEMBERS_ASKED).map(|node| PeerAddress::from(&node.address));
+    let mut known: Vec<_> = own.nodes().filter(|node| node.id != view.me).collect();
+    known.sort_by_key(|node| node.role != Role::Voter);
+    let known = known.into_iter().take(MEMBERS_ASKED).map(|node| PeerAddress::from(&node.address));
     // Another program may have a member's address by now, so only seeds are sent passwords.
-    let members = members.filter(|address| !seeds.contains(address));
-    let of_members = join_all(members.map(async |address| (shared.probe_member(&address).await, address)));
+    let known = known.filter(|address| !seeds.contains(address));
+    let of_members = join_all(known.map(async |address| (members.probe_member(&address).await, address)));
     let (of_members, of_seeds) =
-        tokio::join!(of_members, join_all(seeds.iter().map(|seed| ask_seed(shared, seed))));
+        tokio::join!(of_members, join_all(seeds.iter().map(|seed| ask_seed(members, seed))));
     let mut answers = Vec::new();
     let mut errors = Vec::new();
     for (answer, address) in of_members {
@@ -150,7 +153,7 @@ async fn fetch(shared: &Shared, member: &PeerAddress) -> Result<Topology, String
     if topology.assigned() < slots_needed {
         return Err("the cluster has not formed yet".to_owned());
     }
-    shared.layout.check_capacity(&topology)?;
+    shared.proposer.layout.check_capacity(&topology)?;
     Ok(topology)
 }
 
@@ -158,21 +161,21 @@ async fn fetch(shared: &Shared, member: &PeerAddress) -> Result<Topology, String
 pub(crate) async fn leave(shared: &Shared) {
     let leaving = async {
         // Never unlocked, so that the node does not join again.
-        std::mem::forget(shared.membership.lock().await);
+        std::mem::forget(shared.membership.changing.lock().await);
         let view = shared.view();
         !view.is_proxy_node()
-            || shared.propose_and_leave(vec![TopologyChange::Leave { node: view.me }]).await.is_ok()
+            || shared.proposer.propose_and_leave(vec![TopologyChange::Leave { node: view.me }]).await.is_ok()
     };
     if timeout(LEAVE_TIMEOUT, leaving).await != Ok(true) {
         tracing::warn!("Cannot leave the cluster; it forgets this node after cluster-node-timeout");
     }
 }
 
-impl Shared {
+impl Members {
     /// On the leader: why a proxy-only node may not join. It retries for ever, so a refusal must cost no log entry.
     pub(super) async fn refuse_proxy_node(&self, proposal: &Proposal) -> Option<String> {
         let [change @ TopologyChange::JoinProxy { joiner }] = &proposal.changes[..] else { return None };
-        if let Some(Err(rejected)) = self.view().topology.rehearse_changes([change]).pop() {
+        if let Some(Err(rejected)) = self.views.get().topology.rehearse_changes([change]).pop() {
             return Some(rejected.to_string());
         }
         // Its subscribers would miss messages, and it could displace the node that is at this address.

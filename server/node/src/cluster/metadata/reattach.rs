@@ -16,7 +16,7 @@ use nuthatch_proto::internal::rpc::ReattachRequest;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::shared::{Shared, View};
+use super::{Shared, View};
 use crate::sys::clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -94,7 +94,7 @@ pub(super) fn begin(before: &View, view: &View) {
 
 /// Ends each such wait once the members have answered or cannot be reached.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     while views.changed().await.is_ok() {
         let view = Arc::clone(&views.borrow_and_update());
         if view.replication.pause.awaits_reattachment(clock::now())
@@ -113,7 +113,7 @@ async fn ask(shared: &Shared, view: &View, node: &Node, epoch: Epoch) {
         timeout(limit, wait(shared, epoch)).await.is_ok()
     } else {
         let request = ReattachRequest { group_id: view.topology.group().0.to_vec().into(), epoch: epoch.0 };
-        let address = shared.address_of(node);
+        let address = shared.members.address_of(node);
         shared
             .peers
             .call(&address, limit, |mut client| async move { client.reattach(request).await })
@@ -132,7 +132,7 @@ pub(crate) async fn wait(shared: &Shared, epoch: Epoch) {
             let planned = lossless_since(topology, shard.id, shard.epoch);
             let is_behind =
                 |&(at, kind): &(Epoch, _)| at < epoch && (kind == Attached::Subscriptions || at >= planned);
-            shard.epoch >= epoch && !shared.attachments.0.lock().keys().any(is_behind)
+            shard.epoch >= epoch && !shared.forwarding.attachments.0.lock().keys().any(is_behind)
         })
     };
     while !is_done(&shared.view().topology) {

@@ -13,8 +13,8 @@ use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected};
 use tokio::time::sleep;
 
 use super::duplicates::exit_if_duplicate;
-use super::propose::ProposeError;
-use super::shared::{Event, Shared, View};
+use super::propose::{ProposeError, Proposer};
+use super::{Event, Members, Shared, View, Views};
 use crate::effects::Effects;
 
 /// How long to wait after a registration that was not answered.
@@ -26,12 +26,12 @@ const WITNESS_PAUSE: Duration = Duration::from_secs(5);
 /// Registers whenever the group does not know this process, for as long as the process lives.
 pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
     let copy = effects.disk.loaded().await.map(|copy| copy.report);
-    let (mut views, mut backoff) = (shared.subscribe(), shared.backoff(PAUSE));
+    let (mut views, mut backoff) = (shared.views.subscribe(), shared.members.backoff(PAUSE));
     loop {
         let unknown = |view: &Arc<View>| !view.joining && !view.is_registered();
         let Ok(view) = views.wait_for(unknown).await.map(|view| Arc::clone(&view)) else { return };
         let group = view.topology.group();
-        let Some(address) = address(&shared, &view) else {
+        let Some(address) = address(&shared.members, &view) else {
             begin_anew(&shared, group).await;
             continue;
         };
@@ -40,8 +40,8 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
             Some(copy) => TopologyChange::RegisterWithCopy { node, storage, process, address, copy },
             None => TopologyChange::Register { node, storage, process, address },
         };
-        let changes = word_beforehand(&shared, &view).into_iter().chain([register]).collect();
-        match shared.propose(changes).await {
+        let changes = word_beforehand(&shared.views, &view).into_iter().chain([register]).collect();
+        match shared.proposer.propose(changes).await {
             Ok(_) | Err(ProposeError::OtherGroup) => {}
             Err(error) if error.is(Rejected::UnknownNode(node)) => begin_anew(&shared, group).await,
             // An earlier attempt was committed while the leader probed the former process for this one.
@@ -49,15 +49,15 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
             Err(error) => {
                 exit_if_duplicate(error.known());
                 tracing::warn!(%error, "Cannot register with the cluster yet; retrying");
-                sleep(shared.retry_delay(&mut backoff)).await;
+                sleep(shared.members.retry_delay(&mut backoff)).await;
             }
         }
     }
 }
 
 /// What this node was started with, if the cluster was never told: whether shards may begin from nothing is decided by this entry.
-fn word_beforehand(shared: &Shared, view: &View) -> Option<TopologyChange> {
-    let is_news = shared.rules().restart_empty && view.topology.setting(RESTART_EMPTY).is_none();
+fn word_beforehand(views: &Views, view: &View) -> Option<TopologyChange> {
+    let is_news = views.rules().restart_empty && view.topology.setting(RESTART_EMPTY).is_none();
     is_news.then(|| TopologyChange::Config { key: RESTART_EMPTY.to_owned(), value: Some("yes".to_owned()) })
 }
 
@@ -66,8 +66,8 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
     loop {
         // The machine's own address may change too.
         tokio::select! {
-            () = shared.announce.changed() => {}
-            () = shared.probes.next_turn() => {}
+            () = shared.members.announce.changed() => {}
+            () = shared.members.probes.next_turn() => {}
         }
         while !is_announced(&shared).await {
             sleep(PAUSE).await;
@@ -81,18 +81,18 @@ async fn is_announced(shared: &Shared) -> bool {
     if view.joining || !view.is_registered() {
         return false;
     }
-    let Some(address) = address(shared, &view) else { return false };
+    let Some(address) = address(&shared.members, &view) else { return false };
     if view.topology.node(view.me).is_some_and(|node| node.address == address) {
         return true;
     }
     let (node, storage, process) = (view.me, view.storage, view.process);
-    shared.propose(vec![TopologyChange::Register { node, storage, process, address }]).await.is_ok()
+    shared.proposer.propose(vec![TopologyChange::Register { node, storage, process, address }]).await.is_ok()
 }
 
 /// Tells a cluster that has not agreed on a durability which one this node was started with, for as long as the process lives.
 pub(crate) async fn share_policy(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
-    let news = |view: &View| TopologyChange::share_policy(&view.topology, shared.rules().policy);
+    let mut views = shared.views.subscribe();
+    let news = |view: &View| TopologyChange::share_policy(&view.topology, shared.views.rules().policy);
     // One that has only joined does not decide for those that serve.
     let has_data =
         |view: &View| view.topology.shard_of(view.me).is_some_and(|own| view.topology.has_slots(own.id));
@@ -100,21 +100,21 @@ pub(crate) async fn share_policy(shared: Arc<Shared>) {
         view.is_registered() && !view.is_alone() && !news(view).is_empty() && has_data(view)
     };
     while let Ok(changes) = views.wait_for(is_due).await.map(|view| news(&view)) {
-        if shared.propose(changes).await.is_err() {
+        if shared.proposer.propose(changes).await.is_err() {
             sleep(PAUSE).await;
         }
     }
 }
 
 /// Tells the group whether this node is a witness, for as long as the process lives.
-pub(crate) async fn be_witness(shared: Arc<Shared>) {
+pub(crate) async fn be_witness(proposer: Arc<Proposer>) {
     let due = |view: &View| {
-        let witness = shared.rules().witness;
+        let witness = proposer.views.rules().witness;
         let known = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining)?;
         (known.witness != witness).then_some(TopologyChange::SetWitness { node: view.me, witness })
     };
-    while let Some(change) = shared.until(due).await {
-        match shared.propose(vec![change]).await {
+    while let Some(change) = proposer.views.until(due).await {
+        match proposer.propose(vec![change]).await {
             Ok(_) => {}
             Err(error @ ProposeError::Rejected(_)) => {
                 tracing::warn!(%error, "Cannot apply option 'witness' yet");
@@ -129,24 +129,24 @@ pub(crate) async fn be_witness(shared: Arc<Shared>) {
 
 /// The address to register with: configured, or the one the group knows if this machine still has it, or the one towards
 /// a peer. `None`: the group does not know the node at all.
-fn address(shared: &Shared, view: &View) -> Option<Address> {
+fn address(members: &Members, view: &View) -> Option<Address> {
     let known = &view.topology.node(view.me)?.address.host;
-    let found = || if is_local(known) { known.clone() } else { shared.own_address(shared.peer_ip()).host };
-    Some(shared.announce.address(found))
+    let found = || if is_local(known) { known.clone() } else { members.own_address(members.peer_ip()).host };
+    Some(members.announce.address(found))
 }
 
 /// Begins anew when the group can do without the node, unless it has left that group by now (a reset does the same).
 async fn begin_anew(shared: &Shared, group: GroupId) {
     let left = shared.view().topology.applied();
-    if let Err(error) = shared.await_dismissal(group, left).await {
+    if let Err(error) = shared.membership.await_dismissal(group, left).await {
         tracing::warn!(%error, "This node was removed from the cluster but cannot leave it yet");
         return;
     }
-    let _turn = shared.membership.lock().await;
+    let _turn = shared.membership.changing.lock().await;
     if shared.view().topology.group() == group {
         tracing::warn!("This node was removed from the cluster and is resetting to a blank node");
         // An error means that the node is stopping.
-        let _ = shared.ask(|done| Event::Reset(false, done)).await;
+        let _ = shared.raft.ask(|done| Event::Reset(false, done)).await;
     }
 }
 

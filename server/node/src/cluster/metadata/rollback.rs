@@ -13,7 +13,8 @@ use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::SurveyRequest;
 use tokio::time::sleep;
 
-use super::shared::{Event, Shared, View};
+use super::propose::Proposer;
+use super::{Event, Members, View};
 
 /// Between attempts. It also keeps the comparison out of the way of a failover.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -27,12 +28,12 @@ pub(super) fn log(index: &str) {
 }
 
 /// Tells the group that it has lost a log which had reached `lost`.
-pub(super) async fn report(shared: Arc<Shared>, lost: LogIndex) {
-    let group = shared.view().topology.group();
+pub(super) async fn report(proposer: Arc<Proposer>, lost: LogIndex) {
+    let group = proposer.views.get().topology.group();
     let mut changes = vec![Property::RolledBack(Some(lost)).into()];
     // A node never goes back to a lower index, so empty entries take the group's log past the lost one.
-    while shared.view().topology.group() == group {
-        match shared.decide_changes(std::mem::take(&mut changes)).await.index() {
+    while proposer.views.get().topology.group() == group {
+        match proposer.decide_changes(std::mem::take(&mut changes)).await.index() {
             index if index > lost => return,
             LogIndex(0) => sleep(PAUSE).await,
             _ => {}
@@ -41,21 +42,26 @@ pub(super) async fn report(shared: Arc<Shared>, lost: LogIndex) {
 }
 
 /// Hands the topology of each new leader to the metadata thread, while this node is a follower.
-pub(crate) async fn compare_with_leaders(shared: Arc<Shared>) {
+pub(crate) async fn compare_with_leaders(members: Arc<Members>) {
     let mut compared = None;
     let term_of = |view: &View| Some((view.topology.group(), view.term, view.other_leader()?.id));
-    while let Some(term) = shared.until(|view| term_of(view).filter(|term| Some(*term) != compared)).await {
+    while let Some(term) =
+        members.views.until(|view| term_of(view).filter(|term| Some(*term) != compared)).await
+    {
         sleep(PAUSE).await;
-        let view = shared.view();
+        let view = members.views.get();
         let Some(leader) = view.other_leader().filter(|_| term_of(&view) == Some(term)) else { continue };
         if !view.is_watcher() {
-            let Ok(survey) = shared.survey(&shared.address_of(leader), SurveyRequest::default()).await else {
+            let Ok(survey) = members.survey(&members.address_of(leader), SurveyRequest::default()).await
+            else {
                 continue;
             };
             let Ok(topology) = Topology::decode(&survey.topology) else { continue };
             // A shorter log may show no difference yet.
             let is_conclusive = topology.applied() >= view.topology.applied();
-            if shared.tell(Event::LeaderTopology(view.term, Box::new(topology))).is_err() || !is_conclusive {
+            if members.raft.tell(Event::LeaderTopology(view.term, Box::new(topology))).is_err()
+                || !is_conclusive
+            {
                 continue;
             }
         }

@@ -27,8 +27,8 @@ use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::shared::{Shared, View};
-use super::{duplicates, succession};
+use super::propose::Proposer;
+use super::{Members, Shared, View, duplicates, succession};
 use crate::transport::peers::{CallError, PeerAddress};
 
 /// How long looking nodes wait for seeds that do not answer.
@@ -64,36 +64,36 @@ const MEMBER_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
     // A node that leaves its cluster later shall stay alone: it joins by itself at the start only.
     join_any(&shared, &seeds).await;
-    let (mut has_blank_seeds, mut backoff) = (false, shared.backoff(MEMBER_PAUSE));
+    let (mut has_blank_seeds, mut backoff) = (false, shared.members.backoff(MEMBER_PAUSE));
     let may_ask = |view: &View| !view.is_alone() && (view.leads || !view.applies_log());
-    while has_blank_seeds || shared.until(|view| may_ask(view).then_some(())).await.is_some() {
+    while has_blank_seeds || shared.views.until(|view| may_ask(view).then_some(())).await.is_some() {
         let view = shared.view();
-        let hears = shared.contact(&view) == MetadataContact::Valid;
+        let hears = shared.raft.contact(&view) == MetadataContact::Valid;
         let misses_member =
-            view.leads && view.topology.nodes().any(|node| shared.presence.is_missing(node.id));
+            view.leads && view.topology.nodes().any(|node| shared.members.presence.is_missing(node.id));
         if hears && !misses_member && !has_blank_seeds {
             backoff.reset();
-            shared.probes.next_turn().await;
+            shared.members.probes.next_turn().await;
             continue;
         }
-        let (answers, _) = ask_all(&shared, &seeds).await;
+        let (answers, _) = ask_all(&shared.members, &seeds).await;
         for (address, answer) in &answers {
-            succession::follow(&shared, address, answer).await;
-            shared.confirm_address(address, answer);
+            succession::follow(&shared.members, address, answer).await;
+            shared.members.confirm_address(address, answer);
         }
         // A forced recovery may leave one node, which is a cluster all the same.
         let is_member = !view.is_alone() || view.topology.generation() > 0;
         let blank = stranded_seed(&answers).filter(|_| is_member);
         has_blank_seeds = blank.is_some();
         if let Some(seed) = blank.filter(|_| view.leads) {
-            match shared.invite(seed).await {
+            match shared.membership.invite(seed).await {
                 Ok(()) => tracing::info!(%seed, "Added a seed that started with an empty directory"),
                 Err(error) => {
                     tracing::warn!(%seed, %error, "Cannot add a seed that started with an empty directory")
                 }
             }
         }
-        sleep(if view.leads { MEMBER_PAUSE } else { shared.retry_delay(&mut backoff) }).await;
+        sleep(if view.leads { MEMBER_PAUSE } else { shared.members.retry_delay(&mut backoff) }).await;
     }
 }
 
@@ -109,12 +109,12 @@ fn any_cluster(answers: &[(PeerAddress, ProbeResponse)]) -> bool {
 
 /// Looks for a cluster among the seeds until this node is a member of one. That it looks is said from the start, before this.
 async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
-    let (begun, mut backoff, mut nodes) = (Instant::now(), shared.backoff(PAUSE), 0);
+    let (begun, mut backoff, mut nodes) = (Instant::now(), shared.members.backoff(PAUSE), 0);
     let (mut logged, mut logged_copy, mut was_called) = (false, false, false);
     // The sole survivor of a forced recovery is a cluster, and its seeds may be former members.
     while shared.view().is_alone() && shared.view().topology.generation() == 0 {
         if !shared.view().joining {
-            let (answers, silent) = ask_all(shared, seeds).await;
+            let (answers, silent) = ask_all(&shared.members, seeds).await;
             nodes = answers.iter().map(|(_, answer)| answer.known_nodes as usize).fold(nodes, usize::max);
             if answers.is_empty() && !logged {
                 let asked: Vec<_> = seeds.iter().map(ToString::to_string).collect();
@@ -126,12 +126,12 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 logged = true;
             }
             check_for_copy(&shared.view(), &answers, &mut logged_copy);
-            let has_replicas =
-                shared.options.lock().replicas > 0 || shared.layout.configured == Layout::Single;
+            let has_replicas = shared.views.options.lock().replicas > 0
+                || shared.proposer.layout.configured == Layout::Single;
             let lacks_majority = has_replicas && silent.len() * 2 >= seeds.len();
             let patient = lacks_majority || (!silent.is_empty() && begun.elapsed() < PATIENCE);
             let would_found = !any_cluster(&answers);
-            let caller = shared.founding.caller().filter(|_| would_found);
+            let caller = shared.membership.founding.caller().filter(|_| would_found);
             if let Some(caller) = caller.filter(|_| !was_called) {
                 tracing::warn!(
                     %caller,
@@ -140,35 +140,36 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 );
             }
             was_called = caller.is_some();
-            let holds_back = was_called || (would_found && shared.founding.is_listening());
+            let holds_back = was_called || (would_found && shared.membership.founding.is_listening());
             let advice = if holds_back { Advice::Wait } else { advise(shared.view().me, &answers, patient) };
-            shared.set_will_join(advice != Advice::Stay);
+            shared.membership.set_will_join(advice != Advice::Stay);
             if let Advice::Join(target) = advice {
                 let founds = answers.iter().any(|(seed, answer)| seed == target && answer.known_nodes < 2);
-                match shared.meet(target).await {
+                match shared.membership.meet(target).await {
                     Ok(()) => {
                         tracing::info!(via = %target, "Joined the cluster");
-                        if founds && shared.rules().auto_rebalance != Some(false) {
+                        if founds && shared.views.rules().auto_rebalance != Some(false) {
                             let task = Arc::clone(shared);
-                            shared.runtime.spawn(async move { move_slots_unasked(&task).await });
+                            shared.runtime.spawn(async move { move_slots_unasked(&task.proposer).await });
                         }
                     }
                     Err(error) => {
                         duplicates::exit_if_duplicate(KnownError::parse(&error.to_string()));
                         tracing::warn!(via = %target, error = %error.sentence(), "Cannot join the cluster");
-                        shared.founding.set_error(Some(format!("seed {target}: {}", error.sentence())));
+                        let reason = format!("seed {target}: {}", error.sentence());
+                        shared.membership.founding.set_error(Some(reason));
                     }
                 }
             } else {
                 let called =
                     caller.map(|ip| format!("the seeds are blank, and {ip} calls as a member of a cluster"));
-                shared.founding.set_error(called.or_else(|| silent_seeds(&silent)));
+                shared.membership.founding.set_error(called.or_else(|| silent_seeds(&silent)));
             }
         }
         sleep(Duration::from_millis(backoff.next_ms(nodes))).await;
     }
-    shared.set_will_join(false);
-    shared.founding.end();
+    shared.membership.set_will_join(false);
+    shared.membership.founding.end();
 }
 
 fn silent_seeds(silent: &[&PeerAddress]) -> Option<String> {
@@ -193,28 +194,30 @@ pub(crate) async fn share_rebalancing(shared: Arc<Shared>) {
     let is_due = |view: &Arc<View>| {
         let is_whole =
             view.is_registered() && !view.is_alone() && view.topology.assigned() == usize::from(SLOT_COUNT);
-        is_whole && view.topology.setting(AUTOMATIC).is_none() && shared.rules().auto_rebalance == Some(true)
+        is_whole
+            && view.topology.setting(AUTOMATIC).is_none()
+            && shared.views.rules().auto_rebalance == Some(true)
     };
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     while views.wait_for(is_due).await.is_ok() {
         sleep(FORMED_WITHIN).await;
         if is_due(&shared.view()) {
-            move_slots_unasked(&shared).await;
+            move_slots_unasked(&shared.proposer).await;
         }
     }
 }
 
 /// Has the cluster move slots by itself, unless somebody says otherwise.
-async fn move_slots_unasked(shared: &Shared) {
-    let group = shared.view().topology.group();
+async fn move_slots_unasked(proposer: &Proposer) {
+    let group = proposer.views.get().topology.group();
     loop {
-        let view = shared.view();
+        let view = proposer.views.get();
         if view.topology.group() != group || view.topology.setting(AUTOMATIC).is_some() {
             return;
         }
         let value = Some("yes".to_owned());
         if let Err(error) =
-            shared.propose(vec![TopologyChange::Config { key: AUTOMATIC.to_owned(), value }]).await
+            proposer.propose(vec![TopologyChange::Config { key: AUTOMATIC.to_owned(), value }]).await
         {
             tracing::debug!(%error, "Cannot enable automatic rebalancing yet");
             sleep(PAUSE).await;
@@ -223,10 +226,10 @@ async fn move_slots_unasked(shared: &Shared) {
 }
 
 /// Returns the answers, and the seeds that gave none.
-async fn ask_all<'s>(shared: &Shared, seeds: &'s [PeerAddress]) -> (Answers, Vec<&'s PeerAddress>) {
+async fn ask_all<'s>(members: &Members, seeds: &'s [PeerAddress]) -> (Answers, Vec<&'s PeerAddress>) {
     let mut answers = Vec::new();
     let mut silent = Vec::new();
-    for (seed, result) in seeds.iter().zip(join_all(seeds.iter().map(|seed| ask_seed(shared, seed))).await) {
+    for (seed, result) in seeds.iter().zip(join_all(seeds.iter().map(|seed| ask_seed(members, seed))).await) {
         match result {
             Ok(found) => answers.extend(found),
             Err(error) => {
@@ -239,7 +242,7 @@ async fn ask_all<'s>(shared: &Shared, seeds: &'s [PeerAddress]) -> (Answers, Vec
 }
 
 /// Asks every node behind a seed's name, because the first may hang or have left its cluster. Fails if none answers.
-pub(super) async fn ask_seed(shared: &Shared, seed: &PeerAddress) -> Result<Answers, CallError> {
+pub(super) async fn ask_seed(members: &Members, seed: &PeerAddress) -> Result<Answers, CallError> {
     let by_address = async {
         let mut addresses = Vec::new();
         if let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host((seed.host.as_str(), seed.port))).await {
@@ -249,10 +252,10 @@ pub(super) async fn ask_seed(shared: &Shared, seed: &PeerAddress) -> Result<Answ
         if addresses.len() == 1 {
             addresses.clear();
         }
-        join_all(addresses.into_iter().map(async |address| (shared.probe(&address).await, address))).await
+        join_all(addresses.into_iter().map(async |address| (members.probe(&address).await, address))).await
     };
     // The name is asked too, and preferred, because a certificate may be valid only for that.
-    let (by_name, by_address) = tokio::join!(shared.probe(seed), by_address);
+    let (by_name, by_address) = tokio::join!(members.probe(seed), by_address);
     let mut answers = Answers::new();
     let error = by_name.map(|answer| answers.push((seed.clone(), answer))).err();
     for (result, address) in by_address {

@@ -8,8 +8,7 @@ use nuthatch_cluster::topology::{MigrationState, NodeState, Role, Shard, Topolog
 use nuthatch_proto::ids::NodeId;
 use tracing::{info, warn};
 
-use super::rollback;
-use super::shared::View;
+use super::{View, rollback};
 
 /// Logs what changed between two views of this node.
 pub(super) fn log(before: &View, now: &View) {

@@ -6,25 +6,25 @@ use std::time::Duration;
 use nuthatch_cluster::internal::TopologyChange;
 use tokio::time::sleep;
 
-use super::shared::{Shared, View};
+use super::{Shared, View};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs on every node and acts on the metadata leader.
 pub(crate) async fn raise_version(shared: Arc<Shared>) {
     let due = |view: &View| {
-        let own = shared.options.lock().max_version;
+        let own = shared.views.options.lock().max_version;
         (view.leads && !view.joining && view.topology.version() < own).then_some(own)
     };
-    while shared.until(due).await.is_some() {
+    while shared.views.until(due).await.is_some() {
         sleep(INTERVAL).await;
         let view = shared.view();
         let Some(own) = due(&view) else { continue };
-        let mut supported = shared.presence.versions();
+        let mut supported = shared.members.presence.versions();
         supported.insert(view.process, own);
         if let Some(raise) =
             TopologyChange::next_version(&view.topology, |process| supported.get(&process).copied())
-            && let Err(error) = shared.propose(vec![raise]).await
+            && let Err(error) = shared.proposer.propose(vec![raise]).await
         {
             tracing::debug!(%error, "Cluster version not raised yet");
         }

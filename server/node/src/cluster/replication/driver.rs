@@ -51,8 +51,9 @@ use super::serve::Conversation;
 use super::switch;
 use super::throttle::Throttle;
 use super::ticks::{self, TICK, Ticks};
+use crate::cluster::metadata::Event as MetadataEvent;
 use crate::cluster::metadata::gates::Gates;
-use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
+use crate::cluster::metadata::{Shared, View};
 use crate::cluster::shard::reign::Rule;
 use crate::cluster::shard::{Event, ReplicaReport, Report};
 use crate::effects::Effects;
@@ -168,7 +169,7 @@ pub(crate) fn start(
 
 async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>) {
     let Held { engine, effects, gates } = held;
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     let replication = Arc::clone(&shared.replication);
     let core = Core {
         seat: engine.seat(),
@@ -487,7 +488,7 @@ fn agree(core: &Shares, view: &View) {
     if let Some((_, member)) = &mut core.borrow_mut().member {
         member.set_timings(view.topology.timings());
     }
-    let policy = core.borrow().shared.rules().policy.agreed(&view.topology);
+    let policy = core.borrow().shared.views.rules().policy.agreed(&view.topology);
     let before = std::mem::replace(&mut core.borrow_mut().policy, policy);
     if before.min_insync != policy.min_insync {
         step(core, Input::MinInsync(policy.min_insync));
@@ -515,7 +516,8 @@ fn propose(core: &Shares, proposed: Proposed) {
         let Proposed { number, change } = proposed;
         let change = TopologyChange::of_shard(shard, change);
         let handover = switch::record(&shared.view().topology, &change);
-        let outcome = outcome_of(shared.decide_changes([change].into_iter().chain(handover).collect()).await);
+        let outcome =
+            outcome_of(shared.proposer.decide_changes([change].into_iter().chain(handover).collect()).await);
         shared.replication.tell(Event::Decided(number, outcome)).await;
     });
 }
@@ -557,7 +559,7 @@ fn publish(core: &Shares) {
 fn report(core: &mut Core) {
     let replication = &core.shared.replication;
     let Some((_, member)) = &core.member else { return };
-    let writes_on = core.shared.rules().writes_when_cut_off;
+    let writes_on = core.shared.views.rules().writes_when_cut_off;
     let writable_until =
         member.standing().filter(|_| !writes_on).map_or(Time::NEVER, |own| own.writable_until());
     let ready = match member.standing() {
@@ -566,7 +568,7 @@ fn report(core: &mut Core) {
         None => core.engine.is_passive(),
     };
     core.untold |= replication.set_ready(ready.then_some(member.shard().epoch)) && ready;
-    if core.untold && core.shared.tell(MetadataEvent::PartTaken).is_ok() {
+    if core.untold && core.shared.raft.tell(MetadataEvent::PartTaken).is_ok() {
         core.untold = false;
     }
     let (linked, copying, heard) = match &core.link {
@@ -576,7 +578,7 @@ fn report(core: &mut Core) {
     let whole_before = core.whole_at.filter(|_| member.role() == Role::Replica && !copying);
     // A copy stays whole when its primary is gone, until something is copied anew. It is as old as the first record that waits.
     core.whole_at = core.applier.applied_until(heard).filter(|_| linked).or(whole_before);
-    let until = match (core.whole_at, core.shared.rules().replica_max_lag) {
+    let until = match (core.whole_at, core.shared.views.rules().replica_max_lag) {
         (None, _) => 0,
         (Some(_), 0) => u64::MAX,
         (Some(heard), max_lag) => heard.saturating_add(max_lag),
@@ -619,7 +621,7 @@ impl Core {
     /// Says how this node stands as a primary, to the threads that run commands.
     fn rule(&self) {
         let member = self.member.as_ref();
-        let rules = self.shared.rules();
+        let rules = self.shared.views.rules();
         let rule = member.and_then(|(place, member)| {
             let has_replicas = self.effects.is_logged() && !self.migrations.owns_log;
             let history = member.shard().history;

@@ -26,7 +26,8 @@ use tokio::time::{sleep, timeout};
 
 use super::driver::{Shares, now, outcome_of};
 use super::wire;
-use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
+use crate::cluster::metadata::Event as MetadataEvent;
+use crate::cluster::metadata::{Shared, View};
 use crate::cluster::shard::Event;
 use crate::sys::clock;
 use crate::transport::peers::PeerAddress;
@@ -85,7 +86,7 @@ pub(super) fn see(core: &Shares, view: &View) {
 /// Tells every machine of the time; this node itself is there.
 pub(super) fn tick(core: &Shares) {
     if core.borrow().member.as_ref().is_some_and(|(_, member)| member.needs_leader(now())) {
-        core.borrow().shared.heartbeat_due.notify_one();
+        core.borrow().shared.raft.heartbeat_due.notify_one();
     }
     let view = core.borrow().shared.view();
     heard(core, view.me);
@@ -124,8 +125,9 @@ pub(super) fn step(core: &Shares, shard: ShardId, input: FailoverInput) {
             FailoverOutput::Propose(Proposed { number, change }) => {
                 tracing::warn!(%shard, "Failover: proposing a new primary");
                 shared.runtime.clone().spawn(async move {
-                    let outcome: Outcome =
-                        outcome_of(shared.decide_change(TopologyChange::of_shard(shard, change)).await);
+                    let outcome: Outcome = outcome_of(
+                        shared.proposer.decide_change(TopologyChange::of_shard(shard, change)).await,
+                    );
                     shared.replication.tell(Event::PromotionDecided(shard, number, outcome)).await;
                 });
             }
@@ -148,7 +150,7 @@ async fn deliver(shared: Arc<Shared>, shard: ShardId, fence: Fence) {
             isr_version: fence.isr_version,
             forced: fence.forced,
         };
-        let address = shared.address_of(node);
+        let address = shared.members.address_of(node);
         let call =
             shared.peers.call(&address, DEADLINE, |mut client| async move { client.fence(request).await });
         match call.await {
@@ -177,14 +179,14 @@ struct Turn(Arc<Shared>, NodeId);
 
 impl Turn {
     fn take(shared: &Arc<Shared>, voter: NodeId) -> Option<Self> {
-        let is_free = shared.awaited_voters.lock().insert(voter);
+        let is_free = shared.raft.awaited_voters.lock().insert(voter);
         (is_free || !shared.view().is_large()).then(|| Self(Arc::clone(shared), voter))
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.0.awaited_voters.lock().remove(&self.1);
+        self.0.raft.awaited_voters.lock().remove(&self.1);
     }
 }
 
@@ -205,18 +207,19 @@ pub(super) async fn suspect(shared: Arc<Shared>, shard: ShardId, suspect: Suspec
     };
     // Most suspicions in an overloaded cluster pass quickly, and must not add to the load of all voters.
     let is_recent = suspect.silence_ms < view.topology.timings().promise_ms();
-    let presumed = shared.presumed_leader(&view).filter(|_| is_recent && view.is_large());
+    let presumed = shared.raft.presumed_leader(&view).filter(|_| is_recent && view.is_large());
     let primary = view.topology.shard(shard).map(|shard| shard.primary.node);
     let leader = presumed.or(view.other_leader()).filter(|leader| Some(leader.id) != primary);
     for node in leader.map_or_else(|| view.other_voters().collect(), |leader| vec![leader]) {
         let Some(turn) = Turn::take(&shared, node.id) else { continue };
-        let (shared, request, address) = (Arc::clone(&shared), request.clone(), shared.address_of(node));
+        let (shared, request, address) =
+            (Arc::clone(&shared), request.clone(), shared.members.address_of(node));
         shared.runtime.clone().spawn(async move {
             let call = shared
                 .peers
                 .call(&address, DEADLINE, |mut client| async move { client.suspect(request).await });
             match call.await {
-                Ok(response) => shared.learn(&response.topology),
+                Ok(response) => shared.raft.learn(&response.topology),
                 Err(error) => tracing::debug!(%error, "Cannot report the unresponsive primary"),
             }
             drop(turn);
@@ -231,14 +234,14 @@ pub(crate) async fn beat(shared: Arc<Shared>) {
     let mut calls = JoinSet::new();
     let mut is_first = true;
     loop {
-        if timeout(BEAT, shared.heartbeat_due.notified()).await.is_err() {
-            shared.heartbeat_due.notified().await;
+        if timeout(BEAT, shared.raft.heartbeat_due.notified()).await.is_err() {
+            shared.raft.heartbeat_due.notified().await;
             is_first = true;
         }
         let view = shared.view();
         if view.leads {
             // If the queue is full, the shard asks again.
-            let _ = shared.tell(MetadataEvent::ConfirmMajority);
+            let _ = shared.raft.tell(MetadataEvent::ConfirmMajority);
             sleep(BEAT).await;
             continue;
         }
@@ -251,9 +254,10 @@ pub(crate) async fn beat(shared: Arc<Shared>) {
         let heard_by: Vec<NodeId> =
             std::iter::from_fn(|| calls.try_join_next()).flatten().flatten().collect();
         let presumed =
-            shared.presumed_leader(&view).filter(|node| trusts_hint || heard_by.contains(&node.id));
+            shared.raft.presumed_leader(&view).filter(|node| trusts_hint || heard_by.contains(&node.id));
         for node in presumed.map_or_else(|| who_may_lead(&view), |leader| vec![leader]) {
-            calls.spawn(beat_once(Arc::clone(&shared), node.id, shared.address_of(node), request.clone()));
+            let address = shared.members.address_of(node);
+            calls.spawn(beat_once(Arc::clone(&shared), node.id, address, request.clone()));
         }
         sleep(BEAT).await;
     }

@@ -9,7 +9,7 @@ use nuthatch_proto::internal::rpc::ReplicaFrame;
 use nuthatch_proto::internal::rpc::replica_frame::Frame;
 use tokio::time::sleep;
 
-use crate::cluster::metadata::shared::{Shared, View};
+use crate::cluster::metadata::{Shared, View};
 
 /// A frame whose promise covers a lease of that length.
 pub(super) fn leased_frame(frame: Frame, lease_ms: u64) -> ReplicaFrame {
@@ -29,13 +29,13 @@ pub(crate) async fn clear_former_timeouts(shared: Arc<Shared>) {
             TopologyChange::clear_former_timeout(&view.topology, view.me).filter(|_| view.is_registered())?;
         Some((change, view.topology.applied(), view.topology.longest_timings(view.me)))
     };
-    while let Some((change, index, former)) = shared.until(due).await {
+    while let Some((change, index, former)) = shared.views.until(due).await {
         shared.replication.await_agreed(index).await;
         if *shared.replication.agreed.borrow() < index {
             continue;
         }
         sleep(Duration::from_millis(former.promise_ms())).await;
-        if let Err(error) = shared.propose(vec![change]).await {
+        if let Err(error) = shared.proposer.propose(vec![change]).await {
             tracing::debug!(%error, "The former failover timeout is not cleared yet");
         }
     }

@@ -123,7 +123,7 @@ impl Link {
             let Some((place, _)) = &borrowed.member else { return };
             let view = borrowed.shared.view();
             let Some(node) = view.topology.node(to.node) else { return };
-            let address = borrowed.shared.address_of(node);
+            let address = borrowed.shared.members.address_of(node);
             let greeting = wire::hello_out(
                 place.group,
                 place.shard,

@@ -38,7 +38,7 @@ use self::outgoing::Outgoing;
 use super::applier;
 use super::driver::{Core, Shares, now};
 use super::pace::Pace;
-use crate::cluster::metadata::shared::{Shared, View};
+use crate::cluster::metadata::{Shared, View};
 use crate::effects::Departures;
 use crate::sys::clock;
 use crate::sys::failpoints::{Failpoints, Place};
@@ -160,7 +160,7 @@ pub(super) fn tick(core: &Shares) {
     core.sweep(&view.topology);
     core.end_allowance();
     core.end_log(&view.topology);
-    let (replication, most) = (&core.shared.replication, core.shared.rules().migration_max_latency);
+    let (replication, most) = (&core.shared.replication, core.shared.views.rules().migration_max_latency);
     let is_late =
         replication.latency.lock().take().zip(most).is_some_and(|(latency, most)| latency > most.get());
     if is_late && replication.serves_clients() {
@@ -171,7 +171,7 @@ pub(super) fn tick(core: &Shares) {
 /// Has the group decide changes of migrations, all or none. What comes of it stands in the topology.
 fn propose(shared: &Arc<Shared>, changes: Vec<TopologyChange>) {
     let asking = Arc::clone(shared);
-    shared.runtime.spawn(async move { asking.decide_changes(changes).await });
+    shared.runtime.spawn(async move { asking.proposer.decide_changes(changes).await });
 }
 
 /// Asks for an abort.
@@ -190,7 +190,7 @@ impl Core {
 
     /// How much of the log is kept: more while slots leave.
     pub(super) fn backlog_wanted(&self) -> usize {
-        let configured = self.shared.rules().backlog;
+        let configured = self.shared.views.rules().backlog;
         if self.migrations.outgoing.is_empty() { configured } else { configured.max(BACKLOG_MIN) }
     }
 
@@ -236,7 +236,7 @@ impl Core {
     /// The migrations of which this shard has dropped what came in vain; and if it is short of memory, those of which it keeps what
     /// went: keys that are served would be evicted or refused for that.
     fn given_up(&self, shard: ShardId) -> impl Iterator<Item = &Migration> {
-        let limit = memory::current_limit_for_slots(self.shared.rules().memory_limit);
+        let limit = memory::current_limit_for_slots(self.shared.views.rules().memory_limit);
         let is_short = limit.is_some_and(|limit| BUDGET.data() >= limit);
         let swept = self.migrations.swept.iter().filter(|_| self.migrations.unswept.is_empty());
         swept

@@ -355,7 +355,7 @@ async fn copy(core: Shares, to: Grant, session: Session, mut copier: Box<Copier>
     };
     if let Ok((Ok(batch), copier)) = read {
         conversation.stage = Stage::Copying(Some(copier));
-        core.pace.copied(clock::monotonic(), batch.paced, core.shared.rules().copy_max_rate);
+        core.pace.copied(clock::monotonic(), batch.paced, core.shared.views.rules().copy_max_rate);
         let copied = conversation.take_batch(batch);
         conversation.flow.note_unused(BATCH_SHARE.saturating_sub(copied));
         core.effects.feed.count_resent(copied);
@@ -567,7 +567,7 @@ impl Core {
             conversation.stage = Stage::Streaming;
             return Next::Frame(Frame::End(CopyEnd { end: conversation.cursor.0 }));
         }
-        let budget = match (self.pace.pauses(clock::monotonic()), self.shared.rules().copy_max_rate) {
+        let budget = match (self.pace.pauses(clock::monotonic()), self.shared.views.rules().copy_max_rate) {
             (true, _) if conversation.cursor >= self.effects.log.appended() => {
                 conversation.flow.note_unused(BATCH_SHARE);
                 return Next::Soon;

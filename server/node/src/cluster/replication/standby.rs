@@ -16,7 +16,7 @@ use nuthatch_engine::Engine;
 use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::Slot;
 
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::effects::Effects;
 use crate::sys::clock;
 

@@ -20,7 +20,8 @@ use tokio::time::{sleep, timeout};
 
 use super::driver::{Core, Shares, grown, now, step};
 use crate::clients::pause::Switch;
-use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared, View};
+use crate::cluster::metadata::Event as MetadataEvent;
+use crate::cluster::metadata::{Members, Shared, View};
 use crate::cluster::shard::Event;
 use crate::sys::clock;
 
@@ -131,10 +132,10 @@ async fn installed(shared: &Shared, asked: &Asked) {
 async fn replace(shared: &Arc<Shared>, asked: &Asked, force: bool) -> Result<(), SwitchError> {
     let request = async {
         if !force {
-            return retry(|| ask(shared, asked, (&asked.primary, false), WAY_WITHIN)).await;
+            return retry(|| ask(&shared.members, asked, (&asked.primary, false), WAY_WITHIN)).await;
         }
         // Who can do without its help does not wait for it.
-        if ask(shared, asked, (&asked.primary, false), CALL_WITHIN).await.is_err() {
+        if ask(&shared.members, asked, (&asked.primary, false), CALL_WITHIN).await.is_err() {
             order(shared, asked).await;
         }
         Ok(())
@@ -181,7 +182,7 @@ pub(crate) async fn promote(shared: &Arc<Shared>, shard: &Shard, replica: Grant)
     let asked = Asked { me: replica, shard: shard.id, epoch: shard.epoch, primary: primary.clone() };
     let request = retry(|| async {
         if primary.id != view.me {
-            return ask(shared, &asked, (primary, false), WAY_WITHIN).await;
+            return ask(&shared.members, &asked, (primary, false), WAY_WITHIN).await;
         }
         let handed_over = shared.replication.hand_over(shard.id, replica.node, false).await;
         handed_over.map_err(|blocker| SwitchError::Refused(blocker.to_string()))
@@ -195,7 +196,7 @@ async fn await_switch(shared: &Shared, asked: &Asked, within: Duration) -> Resul
     // Without the primary's help, the replica's promise must end first.
     let extra_ms = shared.view().topology.longest_timings(asked.me.node).extra_wait_ms();
     let within = within + Duration::from_millis(extra_ms);
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     let view = timeout(within, views.wait_for(decided)).await.map_err(|_| SwitchError::TooSlow)?;
     // An error means that the node is ending.
     let view = view.map_err(|_| SwitchError::TooSlow)?;
@@ -208,20 +209,20 @@ async fn await_switch(shared: &Shared, asked: &Asked, within: Duration) -> Resul
 
 /// Asks a node to let this one take over, and waits that long for its answer.
 async fn ask(
-    shared: &Shared,
+    members: &Members,
     asked: &Asked,
     (node, force): (&Node, bool),
     within: Duration,
 ) -> Result<(), SwitchError> {
     let request = HandOverRequest {
-        group_id: shared.view().topology.group().0.to_vec().into(),
+        group_id: members.views.get().topology.group().0.to_vec().into(),
         shard: asked.shard.0.to_vec().into(),
         node: asked.me.node.0.to_vec().into(),
         force,
     };
-    let address = shared.address_of(node);
+    let address = members.address_of(node);
     let call =
-        shared.peers.call(&address, within, |mut client| async move { client.hand_over(request).await });
+        members.peers.call(&address, within, |mut client| async move { client.hand_over(request).await });
     match call.await {
         Ok(response) if response.begun => Ok(()),
         Ok(response) if response.refusal.is_empty() => {
@@ -240,9 +241,9 @@ async fn order(shared: &Shared, asked: &Asked) {
     let view = shared.view();
     if view.leads {
         shared.replication.tell(Event::Order(asked.shard, asked.me.node)).await;
-    } else if let Some(leader) = view.other_leader().or_else(|| shared.presumed_leader(&view)) {
+    } else if let Some(leader) = view.other_leader().or_else(|| shared.raft.presumed_leader(&view)) {
         // The topology shows whether the order was followed.
-        let _ = ask(shared, asked, (leader, true), CALL_WITHIN).await;
+        let _ = ask(&shared.members, asked, (leader, true), CALL_WITHIN).await;
     }
 }
 
@@ -250,7 +251,7 @@ async fn order(shared: &Shared, asked: &Asked) {
 pub(crate) async fn leave(shared: &Arc<Shared>) {
     let (answer, begun) = oneshot::channel();
     shared.replication.tell(Event::Leave(answer)).await;
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     if begun.await == Ok(true) {
         let is_free = |view: &Arc<View>| {
             let shard = view.topology.shard_of(view.me);
@@ -266,7 +267,9 @@ pub(crate) async fn leave(shared: &Arc<Shared>) {
             shared.replication.pause.hold(Switch::MakingWay, clock::now());
         }
     }
-    if shared.view().leads && shared.next_leader().is_some() && shared.tell(MetadataEvent::GiveUpLead).is_ok()
+    if shared.view().leads
+        && shared.members.next_leader().is_some()
+        && shared.raft.tell(MetadataEvent::GiveUpLead).is_ok()
     {
         let another = |view: &Arc<View>| !view.leads && view.leader.is_some();
         // Without it the others elect a leader, which takes them longer.
@@ -319,7 +322,7 @@ async fn lead_handover(core: &Shares, shard: ShardId, to: NodeId) -> Result<(), 
     }
     let asked = clock::monotonic();
     while blocker() == Some(HandoverBlocker::NoMajority) && asked.elapsed() < super::failover::BEAT_WITHIN {
-        core.borrow().shared.heartbeat_due.notify_one();
+        core.borrow().shared.raft.heartbeat_due.notify_one();
         sleep(PAUSE).await;
     }
     let mut last = blocker();

@@ -27,7 +27,7 @@ impl Core {
     fn write_limit(&mut self, end: u64) -> Option<u64> {
         let shard = self.member.as_ref()?.1.shard();
         // That option puts the writers before the replicas, also before those in sync.
-        let may_wait = !self.shared.rules().writes_when_cut_off;
+        let may_wait = !self.shared.views.rules().writes_when_cut_off;
         let log = &self.effects.log;
         let limits = self.conversations.iter_mut().filter_map(|(replica, session)| {
             let is_joining = may_wait && !shard.is_in_sync(*replica);

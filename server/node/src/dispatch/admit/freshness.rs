@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use super::{refuse_here, runs_any};
 use crate::admin::{Deferral, Flow};
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::dispatch::command::{Command, first_slot, waits_for_exec};
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;

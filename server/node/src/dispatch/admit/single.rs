@@ -8,7 +8,7 @@ use nuthatch_proto::internal::command_table::{Flags, Handler, ScriptCommand, Tra
 use super::{is_for_primary, runs_any};
 use crate::admin::pause::concerned;
 use crate::clients::pause::Concern;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;

@@ -142,10 +142,8 @@ pub(in crate::dispatch) fn apply(
         Control::NextMessage(id) => session.forwarded.next_stamp = Some(Box::new(id)),
         Control::Attempt(stamp) => {
             let Some(view) = &env.view else { return Flow::Close };
-            session
-                .forwarded
-                .stamped
-                .begin(&stamp, view.replication.reign.floors.epoch_number(&stamp.floor.primary));
+            let epoch_number = view.replication.reign.floors.epoch_number(&stamp.floor.primary);
+            session.forwarded.stamped.begin(&stamp, epoch_number);
             receipt::check_epoch(session, &side.ledger);
         }
         Control::Outcome(_) => return Flow::Defer(Deferral::Receipts),

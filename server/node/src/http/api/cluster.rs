@@ -89,7 +89,7 @@ fn standalone(node: &Node, answers: &Answers, reports: &Reports<'_>) -> Value {
 
 fn clustered(cluster: &MetadataHandle, reports: &Reports<'_>) -> Value {
     let view = cluster.view();
-    let (topology, contact) = (&*view.topology, cluster.contact(&view));
+    let (topology, contact) = (&*view.topology, cluster.shared.raft.contact(&view));
     let leader = cluster.observed(&view).leader.filter(|_| contact == MetadataContact::Valid);
     // The oldest first, so that a new shard does not renumber the others.
     let mut shards: Vec<_> = topology.shards().iter().collect();

@@ -9,7 +9,7 @@ use nuthatch_proto::internal::rpc::DatabaseReport;
 
 use super::exposition::{Exposition, Kind};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::ops::inspect::{self, Inspector};
 use crate::ops::readiness::Readiness;
 use crate::sys::clock;
@@ -88,7 +88,7 @@ fn databases(out: &mut Exposition, reports: &[DatabaseReport]) {
 }
 
 fn membership(out: &mut Exposition, cluster: &MetadataHandle, view: &View) {
-    let has_leader = cluster.contact(view) == MetadataContact::Valid;
+    let has_leader = cluster.shared.raft.contact(view) == MetadataContact::Valid;
     let failed = view.topology.nodes().filter(|node| node.state == NodeState::Failed).count();
     out.gauge("nuthatch_raft_has_leader", "Whether this node hears of a Raft leader.", u8::from(has_leader));
     out.gauge("nuthatch_raft_is_leader", "Whether this node is the Raft leader.", u8::from(view.leads));

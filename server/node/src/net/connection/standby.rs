@@ -22,7 +22,7 @@ use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{sleep_until, timeout};
 
 use super::{Closed, Connection};
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::cluster::replication::standby::source::Source;
 use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::net::socket::OnEof;

@@ -237,9 +237,13 @@ impl Host for Entry {
                 }
             }
             Event::Attachment(at) => {
-                self.attachment = at.map(|(epoch, kind)| links.cluster.attach(epoch, kind))
+                self.attachment =
+                    at.map(|(epoch, kind)| links.cluster.shared.forwarding.attachments.add(epoch, kind))
             }
-            Event::Waiter(at) => self.waiter = at.map(|epoch| links.cluster.attach(epoch, Attached::Request)),
+            Event::Waiter(at) => {
+                self.waiter =
+                    at.map(|epoch| links.cluster.shared.forwarding.attachments.add(epoch, Attached::Request))
+            }
             Event::Count(Counter::Retries) => counters.proxy_retries.add(1),
             Event::Count(Counter::Recovered) => counters.proxy_recovered.add(1),
             Event::Count(Counter::Resent) => counters.proxy_resent.add(1),

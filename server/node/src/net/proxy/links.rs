@@ -246,7 +246,8 @@ impl Links {
     }
 
     async fn accept(self: Rc<Self>) {
-        let (mut incoming, mut tasks) = (self.cluster.accept_links(), HashMap::<_, JoinHandle<_>>::new());
+        let (mut incoming, mut tasks) =
+            (self.cluster.shared.forwarding.add_io_thread(), HashMap::<_, JoinHandle<_>>::new());
         while let Some((link, line)) = incoming.recv().await {
             tasks.retain(|_, task| !task.is_finished());
             // A write that is still in the old link must not overtake the client's later ones.

@@ -8,7 +8,7 @@ use nuthatch_proto::internal::rpc::FailoverReport;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::sys::clock;
 
 const RECENT_MAX: usize = 32;

@@ -27,7 +27,7 @@ use super::coalesce::Coalescer;
 use super::source_clock::SourceClock;
 use super::{RETRY, link};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::cluster::replication::standby::staging::{MemoryLimit, Staging};
 use crate::cluster::replication::standby::{LocalPrimary, own_shard};
 use crate::effects::standby::Links;

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{RETRY, link, unix_ms};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::effects::standby::PeerCheck;
 use crate::state::Node;
 

@@ -11,7 +11,7 @@ use nuthatch_proto::slot::Slot;
 use tokio::time::{sleep, timeout};
 
 use super::{link, unix_ms};
-use crate::cluster::metadata::shared::View;
+use crate::cluster::metadata::View;
 use crate::cluster::replication::standby::LocalPrimary;
 use crate::state::Node;
 

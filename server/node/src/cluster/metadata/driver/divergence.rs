@@ -15,7 +15,7 @@ impl Driver {
         if self.reported_rollback != position && own.contradicts(other) {
             self.reported_rollback = position;
             rollback::log(&own.applied().to_string());
-            self.shared.runtime.spawn(rollback::report(Arc::clone(&self.shared), own.applied()));
+            self.shared.runtime.spawn(rollback::report(Arc::clone(&self.shared.proposer), own.applied()));
         }
     }
 

@@ -7,8 +7,8 @@ use nuthatch_cluster::topology::{Migration, Topology};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 
 use super::{Driver, Fatal};
+use crate::cluster::metadata::View;
 use crate::cluster::metadata::raft_log::RaftLog;
-use crate::cluster::metadata::shared::View;
 use crate::sys::allocator::exempt_growth;
 use crate::sys::clock;
 

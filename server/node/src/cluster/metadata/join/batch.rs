@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::cluster::metadata::membership::Membership;
 use crate::cluster::metadata::propose::ProposeError;
-use crate::cluster::metadata::shared::Shared;
 
 type Outcome = Result<LogIndex, ProposeError>;
 
@@ -22,16 +22,16 @@ pub(crate) struct JoinBatch {
     proposer: tokio::sync::Mutex<()>,
 }
 
-impl Shared {
+impl Membership {
     pub(super) async fn propose_in_batch(&self, join: TopologyChange) -> Outcome {
         let (sender, answer) = oneshot::channel();
         self.joins.waiting.lock().retain(|(_, caller)| !caller.is_closed());
         self.joins.waiting.lock().push((join.clone(), sender));
         let propose_all = async {
             let _turn = self.joins.proposer.lock().await;
-            sleep(Duration::from_millis(batch_ms(self.view().topology.nodes().len()) / 2)).await;
+            sleep(Duration::from_millis(batch_ms(self.views.get().topology.nodes().len()) / 2)).await;
             let (changes, callers): (Vec<_>, Vec<_>) = self.joins.waiting.lock().drain(..).unzip();
-            let outcome = self.propose(changes).await;
+            let outcome = self.proposer.propose(changes).await;
             callers.into_iter().for_each(|caller| drop(caller.send(outcome.clone())));
             pending().await
         };
@@ -42,7 +42,7 @@ impl Shared {
         };
         match answer {
             // Another join may be at fault, or the proposing call was cancelled. Joining twice is harmless.
-            Ok(Err(ProposeError::Rejected(_))) | Err(_) => self.propose(vec![join]).await,
+            Ok(Err(ProposeError::Rejected(_))) | Err(_) => self.proposer.propose(vec![join]).await,
             Ok(outcome) => outcome,
         }
     }

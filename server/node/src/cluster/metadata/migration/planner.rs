@@ -19,8 +19,8 @@ use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::sleep;
 
 use super::units::SlotSizes;
-use crate::cluster::metadata::placement;
-use crate::cluster::metadata::shared::{Shared, View};
+use crate::cluster::metadata::propose::Proposer;
+use crate::cluster::metadata::{Shared, View, placement};
 use crate::sys::clock;
 
 /// How long members must have been as they are.
@@ -68,23 +68,23 @@ impl Quiet {
 
 /// Plans for as long as the process lives.
 pub(crate) async fn plan(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     let mut quiet = Quiet::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        let (missing, mut is_settled) = (shared.presence.missing(), false);
+        let (missing, mut is_settled) = (shared.members.presence.missing(), false);
         if view.leads && !view.joining {
             quiet.look(&view.topology);
             if quiet.members_since.elapsed() >= QUIET || is_told_to_form(&view.topology) {
                 is_settled = go_on(&shared, &view, &quiet).await;
             }
         } else {
-            shared.until_leader().await;
+            shared.views.until_leader().await;
             quiet = Quiet::new();
         }
         let presence_changed = async {
-            while shared.presence.missing() == missing {
-                shared.probes.next_turn().await;
+            while shared.members.presence.missing() == missing {
+                shared.members.probes.next_turn().await;
             }
         };
         tokio::select! {
@@ -106,9 +106,9 @@ fn is_told_to_form(topology: &Topology) -> bool {
 /// Takes the next step. Returns whether there is none, and time alone will bring none.
 async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
     if view.topology.layout() == Layout::Single {
-        let changes = form_single_shard(&view.topology, |node| !shared.presence.is_missing(node));
+        let changes = form_single_shard(&view.topology, |node| !shared.members.presence.is_missing(node));
         if !changes.is_empty() && !view.is_alone() {
-            propose(shared, changes, "form the single shard").await;
+            propose(&shared.proposer, changes, "form the single shard").await;
             return false;
         }
         return true;
@@ -116,7 +116,7 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
     let mut replicas = placement::missing_replicas(shared, view);
     replicas.truncate(RESYNCS.max(view.topology.nodes().len() / 12));
     if !replicas.is_empty() {
-        propose(shared, replicas, "assign replicas").await;
+        propose(&shared.proposer, replicas, "assign replicas").await;
         return false;
     }
     let topology = &view.topology;
@@ -127,7 +127,7 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
     if (automatic && unowned && quiet.slots_since.elapsed() >= ABANDONED)
         || (is_once && topology.assigned() == 0)
     {
-        propose(shared, vec![TopologyChange::AssignByRing], "assign unowned slots").await;
+        propose(&shared.proposer, vec![TopologyChange::AssignByRing], "assign unowned slots").await;
         return false;
     }
     let scope = Scope::agreed(topology);
@@ -135,7 +135,7 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
     let units = rebalance::resumed(topology, clock::now().0, ended);
     let mut will_retry = !rebalance::resumed(topology, u64::MAX, ended).is_empty();
     if !units.is_empty() {
-        start_all(shared, topology, &units).await;
+        start_all(&shared.proposer, topology, &units).await;
         return false;
     }
     let plan =
@@ -143,11 +143,11 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
     let step = plan(topology);
     will_retry |= step.again.is_some();
     if !step.begin.is_empty() {
-        let sizes = SlotSizes::ask(shared, &step.begin).await;
+        let sizes = SlotSizes::ask(&shared.members, &step.begin).await;
         // An operator may have stopped the rebalance meanwhile.
         let latest = Arc::clone(&shared.view().topology);
         let units = if latest.changed() == topology.changed() { step.begin } else { plan(&latest).begin };
-        start_all(shared, &latest, &sizes.merge(units)).await;
+        start_all(&shared.proposer, &latest, &sizes.merge(units)).await;
         return false;
     }
     let is_done = || {
@@ -155,16 +155,16 @@ async fn go_on(shared: &Shared, view: &View, quiet: &Quiet) -> bool {
             && !topology.migrations().iter().any(Migration::is_syncing)
     };
     if is_once && is_done() {
-        propose(shared, vec![TopologyChange::Set(Property::RebalanceOrder(None))], "finish rebalancing")
-            .await;
+        let finish = TopologyChange::Set(Property::RebalanceOrder(None));
+        propose(&shared.proposer, vec![finish], "finish rebalancing").await;
     }
     !(will_retry || is_once || (automatic && unowned))
 }
 
-async fn start_all(shared: &Shared, topology: &Topology, units: &[Unit]) {
+async fn start_all(proposer: &Proposer, topology: &Topology, units: &[Unit]) {
     let changes: Vec<_> = units.iter().filter_map(|unit| start(topology, unit)).collect();
     if !changes.is_empty() {
-        propose(shared, changes, "start migrations").await;
+        propose(proposer, changes, "start migrations").await;
     }
 }
 
@@ -175,8 +175,8 @@ pub(crate) fn start(topology: &Topology, unit: &Unit) -> Option<TopologyChange> 
     Some(TopologyChange::StartMigration { slots: unit.slots.clone(), from, to })
 }
 
-async fn propose(shared: &Shared, changes: Vec<TopologyChange>, what: &str) {
-    if let Err(error) = shared.propose(changes).await {
+async fn propose(proposer: &Proposer, changes: Vec<TopologyChange>, what: &str) {
+    if let Err(error) = proposer.propose(changes).await {
         // It is planned anew, from what is so then.
         tracing::debug!(action = %what, %error, "Rebalancing proposal failed");
     }

@@ -111,11 +111,11 @@ impl Migrations {
 
 /// Follows the topology for as long as the process lives.
 pub(crate) async fn watch(shared: Arc<Shared>) {
-    let mut views = shared.subscribe();
+    let mut views = shared.views.subscribe();
     loop {
         let topology = Arc::clone(&views.borrow_and_update().topology);
         shared.migrations.follow(&topology, clock::now());
-        shared.forget_kept_promises();
+        shared.moves.forget_kept_promises();
         if views.changed().await.is_err() {
             return;
         }

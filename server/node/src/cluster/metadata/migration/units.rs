@@ -12,7 +12,7 @@ use nuthatch_cluster::topology::{ClusterVersion, SlotRange};
 use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::internal::rpc::InspectRequest;
 
-use crate::cluster::metadata::shared::Shared;
+use crate::cluster::metadata::Members;
 use crate::sys::memory::BUDGET;
 
 /// About how many bytes a merged migration has at most.
@@ -30,11 +30,11 @@ pub(crate) struct SlotSizes(BTreeMap<ShardId, u64>);
 
 impl SlotSizes {
     /// Asks the sources that have several of these units for one target.
-    pub(crate) async fn ask(shared: &Shared, units: &[Unit]) -> Self {
+    pub(crate) async fn ask(members: &Members, units: &[Unit]) -> Self {
         let mut pairs = BTreeSet::new();
         let repeated = units.iter().filter(|unit| !pairs.insert((unit.from, unit.to)));
         let sources: BTreeSet<_> = repeated.map(|unit| unit.from).collect();
-        let sizes = join_all(sources.into_iter().map(|source| slot_size(shared, source))).await;
+        let sizes = join_all(sources.into_iter().map(|source| slot_size(members, source))).await;
         Self(sizes.into_iter().flatten().collect())
     }
 
@@ -60,8 +60,8 @@ impl SlotSizes {
     }
 }
 
-async fn slot_size(shared: &Shared, source: ShardId) -> Option<(ShardId, u64)> {
-    let view = shared.view();
+async fn slot_size(members: &Members, source: ShardId) -> Option<(ShardId, u64)> {
+    let view = members.views.get();
     let primary = view.topology.node(view.topology.shard(source)?.primary.node)?;
     let bytes = if primary.id == view.me {
         BUDGET.data()
@@ -72,7 +72,8 @@ async fn slot_size(shared: &Shared, source: ShardId) -> Option<(ShardId, u64)> {
             status: true,
             ..InspectRequest::default()
         };
-        let status = shared.peers.inspect(&shared.address_of(primary), TIMEOUT, request).await.ok()?.status?;
+        let status =
+            members.peers.inspect(&members.address_of(primary), TIMEOUT, request).await.ok()?.status?;
         status.resident.map_or(status.memory, |resident| resident.data)
     } else {
         return None;

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::{INTERVAL, TURNS_PER_ROUND};
-use crate::cluster::metadata::shared::{Shared, View};
+use crate::cluster::metadata::{Members, View};
 use crate::sys::clock;
 
 /// How often the leader of an idle cluster probes each member, unless `cluster-node-timeout` is short.
@@ -64,8 +64,8 @@ pub(super) fn is_sparse(view: &View) -> bool {
 }
 
 impl Turns {
-    pub(super) fn new(shared: &Shared) -> Self {
-        Self { views: shared.subscribe(), offset: ReplicationOffset(0), fast: TURNS_PER_ROUND }
+    pub(super) fn new(members: &Members) -> Self {
+        Self { views: members.views.subscribe(), offset: ReplicationOffset(0), fast: TURNS_PER_ROUND }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -73,15 +73,16 @@ impl Turns {
     }
 
     /// The members to probe in this turn.
-    pub(super) fn targets(shared: &Shared, view: &View, next: &mut usize) -> Vec<NodeId> {
+    pub(super) fn targets(members: &Members, view: &View, next: &mut usize) -> Vec<NodeId> {
         let proxy_nodes = view.topology.proxy_nodes().filter(|_| view.leads);
         let others = view.topology.nodes().chain(proxy_nodes).filter(|node| node.id != view.me);
-        if shared.probes.is_observed.swap(false, Ordering::Relaxed) || !is_sparse(view) {
-            return shared.presence.choose(&others.map(|node| node.id).collect::<Vec<_>>(), next, view.leads);
+        if members.probes.is_observed.swap(false, Ordering::Relaxed) || !is_sparse(view) {
+            let others: Vec<_> = others.map(|node| node.id).collect();
+            return members.presence.choose(&others, next, view.leads);
         }
         let shard = view.topology.node(view.me).map(|node| node.shard);
         let (is_lost, unanswered) =
-            (shared.contact(view) == MetadataContact::Lost, shared.presence.unanswered());
+            (members.raft.contact(view) == MetadataContact::Lost, members.presence.unanswered());
         // About two random members, who may know of a recovery or of new addresses.
         let seed = mix(clock::lease() ^ mix(view.raft_id().map_or(0, |id| id.0)));
         let is_drawn = |node: &Node| mix(seed ^ node.raft_id.0) % (view.topology.nodes().len() as u64) < 2;
@@ -91,24 +92,24 @@ impl Turns {
                 || (is_lost && (node.role == Role::Voter || is_drawn(node)))
         };
         let chosen: Vec<_> = others.filter(matters).map(|node| node.id).collect();
-        shared.presence.choose(&chosen, &mut (seed as usize), true)
+        members.presence.choose(&chosen, &mut (seed as usize), true)
     }
 
     /// Waits for the end of the turn that `began` then.
-    pub(super) async fn finish(&mut self, shared: &Shared, view: Arc<View>, began: Instant) {
+    pub(super) async fn finish(&mut self, members: &Members, view: Arc<View>, began: Instant) {
         let is_sparse = is_sparse(&view);
         let is_alone = view.is_alone() && view.topology.proxy_nodes().len() == 0;
-        let is_lost = shared.contact(&view) == MetadataContact::Lost;
-        let has_writes = std::mem::replace(&mut self.offset, shared.replication.offset()) != self.offset;
+        let is_lost = members.raft.contact(&view) == MetadataContact::Lost;
+        let has_writes = std::mem::replace(&mut self.offset, view.replication.offset()) != self.offset;
         let has_failed = || view.topology.nodes().any(|node| node.state == NodeState::Failed);
         let is_active = match is_sparse {
             true => view
                 .topology
                 .shard_of(view.me)
-                .is_some_and(|own| own.members().any(|id| shared.presence.is_missing(id))),
+                .is_some_and(|own| own.members().any(|id| members.presence.is_missing(id))),
             false => is_lost || has_failed(),
         };
-        let round = IDLE_ROUND.min(shared.rules().node_timeout / 5);
+        let round = IDLE_ROUND.min(members.views.rules().node_timeout / 5);
         let others = view.topology.all_nodes().count().saturating_sub(1).max(1);
         let length = match () {
             () if is_active || (self.fast > 0 && !is_sparse) => INTERVAL,
@@ -121,15 +122,15 @@ impl Turns {
         drop(view);
         let has_news = tokio::select! {
             () = sleep_until(began + length.max(INTERVAL)) => is_active,
-            () = shared.probes.hurried.notified() => true,
-            () = shared.callers.closed() => true,
+            () = members.probes.hurried.notified() => true,
+            () = members.callers.closed() => true,
             _ = self.views.changed(), if !is_sparse => true,
-            () = shared.until_leader(), if is_sparse => true,
+            () = members.views.until_leader(), if is_sparse => true,
         };
         if has_news && !is_alone {
             sleep_until(began + INTERVAL).await;
         }
         self.fast = if has_news { TURNS_PER_ROUND } else { self.fast.saturating_sub(1) };
-        shared.probes.turned.notify_waiters();
+        members.probes.turned.notify_waiters();
     }
 }

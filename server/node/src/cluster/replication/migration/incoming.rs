@@ -34,8 +34,9 @@ use tonic::Streaming;
 
 use super::arrivals::{self, Arrival, Arrivals};
 use super::{BURST, PART, give_up, propose};
+use crate::cluster::metadata::Event as MetadataEvent;
+use crate::cluster::metadata::Shared;
 use crate::cluster::metadata::migration::progress::{Progress, Stage};
-use crate::cluster::metadata::shared::{Event as MetadataEvent, Shared};
 use crate::cluster::replication::applier::{self, AT_ONCE};
 use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
 use crate::cluster::replication::{recovery, wire};
@@ -251,7 +252,7 @@ async fn compare(core: &Shares, id: MigrationId, sums: Vec<MigrationSum>) {
 fn foresee(shared: &Shared, change: &TopologyChange) {
     let topology = &shared.view().topology;
     if let Ok(foreseen) = topology.apply_change(LogIndex(topology.applied().0 + 1), change) {
-        let _ = shared.tell(MetadataEvent::Followed(Box::new(foreseen)));
+        let _ = shared.raft.tell(MetadataEvent::Followed(Box::new(foreseen)));
     }
 }
 
@@ -289,7 +290,7 @@ impl Core {
 
     /// How much may be used with slots that come, unless there is no limit or keys are evicted for them.
     fn limit(&self) -> Option<u64> {
-        let rules = self.shared.rules();
+        let rules = self.shared.views.rules();
         memory::current_limit_for_slots(rules.memory_limit).filter(|_| !rules.migration_evicts)
     }
 

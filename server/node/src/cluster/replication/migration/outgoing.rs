@@ -116,7 +116,7 @@ impl Outgoing {
             // A copy of a slot has what came before; what comes after it must be heard.
             core.migrations.owns_log |= !core.effects.is_logged();
             core.effects.keep_log(true);
-            (core.shared.address_of(target), Reader::new(migration))
+            (core.shared.members.address_of(target), Reader::new(migration))
         };
         tracing::info!(migration = migration.id.0, slots = migration.slot_count(), to = %address, "Sending slots");
         let greeting = MigrationGreeting {
@@ -317,7 +317,7 @@ async fn read_aside(core: &Shares, id: MigrationId, job: Job, end: ReplicationOf
         core.borrow_mut().migrations.outgoing.get_mut(&id).and_then(|outgoing| outgoing.reader.take());
     let Some(mut reader) = reader else { return };
     let (engine, effects) = (Arc::clone(&core.borrow().engine), Arc::clone(&core.borrow().effects));
-    let rate = core.borrow().shared.rules().migration_max_rate;
+    let rate = core.borrow().shared.views.rules().migration_max_rate;
     let work = move || (reader.read(job, &engine, &effects.log, end, rate), reader);
     // An error means that the node is stopping.
     let Ok((reading, reader)) = spawn_blocking(work).await else { return };
@@ -488,7 +488,7 @@ impl Core {
         outgoing.reader = Some(reader);
         outgoing.say(reading);
         if job == Job::Read {
-            let rate = self.shared.rules().migration_max_rate;
+            let rate = self.shared.views.rules().migration_max_rate;
             self.migrations.pace.copied(clock::monotonic(), outgoing.sent - before, rate);
         }
     }
