@@ -7,7 +7,10 @@
 
 #[doc(hidden)]
 pub mod entry_sim;
+mod events;
 pub mod handover_sim;
+#[doc(hidden)]
+pub mod register;
 pub mod shard_sim;
 pub mod sim;
 pub mod standby_sim;

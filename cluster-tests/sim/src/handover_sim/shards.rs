@@ -122,7 +122,7 @@ impl World {
         if next == before {
             return;
         }
-        self.note(|| format!("agreed: {next:?}"));
+        self.trace.record(self.now, || format!("agreed: {next:?}"));
         self.agreed.push(next);
         self.topologies.push(Arc::clone(&self.group.topology));
         for shard in (0..2).filter(|&shard| next.epochs[shard] != before.epochs[shard]) {

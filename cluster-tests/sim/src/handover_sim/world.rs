@@ -14,7 +14,9 @@ use super::Report;
 use super::group::{Agreed, Group};
 use super::moves::Message;
 use super::shards::{Entry, Node, content, key};
+use crate::events::{Queue, Trace};
 use crate::sim::Violation;
+use crate::sim::network::Connections;
 use crate::sim::random::Random;
 use crate::sim::seeds::Runs;
 
@@ -83,45 +85,41 @@ pub(super) struct World {
     pub(super) report: Report,
     /// Until when the metadata group agrees on nothing.
     silent: u64,
-    wire: BTreeMap<(u64, u64), Frame>,
-    frames: u64,
-    /// When the last message from one to another arrives.
-    last: [[u64; 4]; 4],
+    wire: Queue<Frame>,
+    connections: Connections,
     writes: u32,
     pending: Vec<Pending>,
     /// Each key's last write that was acknowledged.
     acked: BTreeMap<u32, u32>,
     /// The last FLUSHALL that ran, and the last that was acknowledged: they are numbered with the writes.
     flushed: (u32, u32),
-    trace: Vec<String>,
+    pub(super) trace: Trace,
 }
 
 /// For whoever runs many seeds.
 pub const RUNS: Runs<Options, Report> =
-    Runs { test: "handover", run, traced: |options| Options { trace: true, ..options } };
+    Runs { test: "protocols handover::", run, traced: |options| Options { trace: true, ..options } };
 
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
     let mut world = World::new(seed, options);
-    world.run_to_rest(seed, RUNS.test, &mut |_| Ok(()))?;
+    world
+        .run_to_rest(&mut |_| Ok(()))
+        .map_err(|what| world.trace.violation(seed, RUNS.test, world.now, what))?;
     Ok(world.report)
 }
 
 impl World {
     fn run_to_rest(
         &mut self,
-        seed: u64,
-        test: &'static str,
         after_step: &mut dyn FnMut(&mut Self) -> Result<(), String>,
-    ) -> Result<(), Violation> {
+    ) -> Result<(), String> {
         loop {
-            let what = match self.step().and_then(|is_over| after_step(self).map(|()| is_over)) {
-                Ok(true) => return Ok(()),
-                Ok(false) => continue,
-                Err(what) => what,
-            };
-            let trace = self.trace.split_off(self.trace.len().saturating_sub(TRACE));
-            return Err(Violation { seed, test, at_ms: self.now, what, trace });
+            let is_over = self.step()?;
+            after_step(self)?;
+            if is_over {
+                return Ok(());
+            }
         }
     }
 
@@ -144,20 +142,13 @@ impl World {
             nodes: Default::default(),
             report: Report::default(),
             silent: 0,
-            wire: BTreeMap::new(),
-            frames: 0,
-            last: Default::default(),
+            wire: Queue::default(),
+            connections: Connections::default(),
             writes: 0,
             pending: Vec::new(),
             acked: BTreeMap::new(),
             flushed: (0, 0),
-            trace: Vec::new(),
-        }
-    }
-
-    pub(super) fn note(&mut self, what: impl FnOnce() -> String) {
-        if self.options.trace {
-            self.trace.push(format!("{} {}", self.now, what()));
+            trace: Trace::new(options.trace, TRACE),
         }
     }
 
@@ -172,22 +163,19 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: usize, to: usize, id: MigrationId, message: Message) {
-        self.note(|| format!("{from} to {to}, migration {}: {message:?}", id.0));
-        let at = (self.now + self.random.within(1..10)).max(self.last[from][to]);
-        self.last[from][to] = at;
-        self.frames += 1;
+        self.trace.record(self.now, || format!("{from} to {to}, migration {}: {message:?}", id.0));
+        let at = self.connections.arrival(from, to, self.now + self.random.within(1..10));
         let frame = Frame { from, to, life: self.nodes[to].life, id, message };
         if self.is_restless() && self.random.chance(5) {
             // It comes once more, out of its turn.
             let again = at + self.random.within(1..60);
-            self.wire.insert((again, self.frames), frame.clone());
-            self.frames += 1;
+            self.wire.schedule(again, frame.clone());
         }
         // It leaves a gap in the stream.
         let is_lost =
             matches!(frame.message, Message::Records(..)) && self.is_restless() && self.random.chance(10);
         if !is_lost {
-            self.wire.insert((at, self.frames), frame);
+            self.wire.schedule(at, frame);
         }
     }
 
@@ -233,24 +221,26 @@ impl World {
     }
 
     fn deliver(&mut self) {
-        let due: Vec<_> = self.wire.range(..=(self.now, u64::MAX)).map(|(key, _)| *key).collect();
-        for key in due {
-            let Some(frame) = self.wire.remove(&key) else { continue };
+        let mut waiting = Vec::new();
+        while let Some((at, frame)) = self.wire.pop_due(self.now) {
             if frame.life != self.nodes[frame.to].life {
                 continue;
             }
             let takes =
                 self.is_heard(frame.to) && self.receive(frame.to, frame.from, frame.id, &frame.message);
             if !takes {
-                self.wire.insert(key, frame);
+                waiting.push((at, frame));
             }
+        }
+        for (at, frame) in waiting {
+            self.wire.schedule(at, frame);
         }
     }
 
     fn strike(&mut self) {
         let (node, until) = (self.random.below(4), self.now + self.random.within(20..1_500));
         let what = self.random.below(9);
-        self.note(|| format!("strike {what} at {node} until {until}"));
+        self.trace.record(self.now, || format!("strike {what} at {node} until {until}"));
         match what {
             0 => self.crash(node),
             1 => self.nodes[node].stopped = until,
@@ -265,7 +255,7 @@ impl World {
                 }
             }
             // What is on its way is lost, and nobody is told.
-            6 => self.wire.clear(),
+            6 => self.wire.cancel(|_| true),
             7 => self.flush(node),
             _ => self.silent = until,
         }
@@ -282,7 +272,7 @@ impl World {
 
     /// The connection between the two sides is lost.
     fn part(&mut self) {
-        self.wire.clear();
+        self.wire.cancel(|_| true);
         for node in &mut self.nodes {
             if let Some(outgoing) = &mut node.outgoing {
                 outgoing.machine.lose();

@@ -69,18 +69,10 @@ impl Character {
 
     /// The next fault.
     pub fn next(&self, random: &mut Random) -> Fault {
-        let total: u64 = self.weights.iter().sum();
-        let mut drawn = random.within(0..total);
-        let kind = self.weights.iter().position(|weight| match drawn.checked_sub(*weight) {
-            Some(rest) => {
-                drawn = rest;
-                false
-            }
-            None => true,
-        });
+        let kind = random.weighted(&self.weights);
         // Half of the time whoever is the primary.
         let place = random.chance(500).then(|| random.below(NODES));
-        match kind.unwrap_or(3) {
+        match kind {
             0 => Fault::Crash(place, [30, 100, 700, 2_000][random.below(4)] + random.within(0..50)),
             1 => Fault::Stop(place, [50, 250, 450, 600, 1_500][random.below(5)] + random.within(0..100)),
             2 => match random.below(6) {

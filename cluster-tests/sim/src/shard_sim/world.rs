@@ -27,8 +27,9 @@ use super::ledger::Ledger;
 use super::metadata::{Metadata, View, node_id, place_of};
 use super::node::{self, Clock, Effected, Manner, Node, Parcel, Process, Reply};
 use super::{NODES, Report};
+use crate::events::{Queue, Trace};
 use crate::sim::Violation;
-use crate::sim::network::{Network, Place};
+use crate::sim::network::{Connections, Network, Place};
 use crate::sim::random::Random;
 use crate::sim::seeds::Runs;
 
@@ -129,8 +130,7 @@ pub struct World {
     options: Options,
     random: Random,
     now: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
-    scheduled: u64,
+    queue: Queue<Happening>,
     /// Counts events: the moments of the history.
     moment: u64,
     nodes: Vec<Node>,
@@ -150,7 +150,7 @@ pub struct World {
     network: Network,
     /// Whether messages of a link keep their order, as those of one connection do.
     in_order: bool,
-    last_arrival: BTreeMap<(Place, Place), u64>,
+    connections: Connections,
     manner: Manner,
     /// Chance in a thousand that a new primary dies in its first moments: what it did too early shows at no other time.
     heir_crash_permille: u64,
@@ -166,21 +166,20 @@ pub struct World {
     /// When an operator wanted another primary at rest, and the epoch that was to end.
     ordered: Option<(u64, Epoch)>,
     report: Report,
-    trace: VecDeque<String>,
+    trace: Trace,
 }
 
 /// For whoever runs many seeds.
 pub const RUNS: Runs<Options, Report> =
-    Runs { test: "replication", run, traced: |options| Options { trace: true, ..options } };
+    Runs { test: "protocols replication::", run, traced: |options| Options { trace: true, ..options } };
 
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
     let mut world = World::new(seed, options);
-    let what = match world.run_to_rest(&mut |_| Ok(())) {
-        Ok(()) => return Ok(world.report),
-        Err(what) => what,
-    };
-    Err(Violation { seed, test: "replication", at_ms: world.now, what, trace: world.trace.into() })
+    world
+        .run_to_rest(&mut |_| Ok(()))
+        .map_err(|what| world.trace.violation(seed, RUNS.test, world.now, what))?;
+    Ok(world.report)
 }
 
 impl World {
@@ -224,8 +223,7 @@ impl World {
             options,
             random,
             now: 0,
-            queue: BTreeMap::new(),
-            scheduled: 0,
+            queue: Queue::default(),
             moment: 0,
             nodes,
             waiting: vec![VecDeque::new(); NODES],
@@ -238,7 +236,7 @@ impl World {
             leaders: 1,
             network,
             in_order,
-            last_arrival: BTreeMap::new(),
+            connections: Connections::default(),
             manner,
             heir_crash_permille,
             leader_change_permille,
@@ -250,7 +248,7 @@ impl World {
             offline_at: None,
             ordered: None,
             report: Report::default(),
-            trace: VecDeque::new(),
+            trace: Trace::new(options.trace, TRACE_MAX),
         }
     }
 
@@ -273,7 +271,7 @@ impl World {
         let pause_ms = 600 + self.character.pause_ms(&mut self.random);
         self.after(pause_ms, Happening::Fault);
         self.after(FAULTS_MS, Happening::Heal);
-        while let Some(((at, _), happening)) = self.queue.pop_first() {
+        while let Some((at, happening)) = self.queue.pop() {
             self.now = at;
             self.moment += 1;
             self.report.steps += 1;
@@ -289,17 +287,11 @@ impl World {
     }
 
     fn after(&mut self, ms: u64, happening: Happening) {
-        self.scheduled += 1;
-        self.queue.insert((self.now + ms, self.scheduled), happening);
+        self.queue.schedule(self.now + ms, happening);
     }
 
     fn say(&mut self, line: impl FnOnce() -> String) {
-        if self.options.trace {
-            if self.trace.len() >= TRACE_MAX {
-                self.trace.pop_front();
-            }
-            self.trace.push_back(format!("{:>6} {}", self.now, line()));
-        }
+        self.trace.record(self.now, line);
     }
 
     /// Puts something on the network.
@@ -310,10 +302,9 @@ impl World {
             arrivals.truncate(1);
         }
         for ms in arrivals {
-            let last = self.last_arrival.entry((from, to)).or_insert(0);
-            let at = if self.in_order { (*last).max(self.now + ms) } else { self.now + ms };
-            *last = at;
-            self.after(at - self.now, happening.clone());
+            let at =
+                if self.in_order { self.connections.arrival(from, to, self.now + ms) } else { self.now + ms };
+            self.queue.schedule(at, happening.clone());
         }
     }
 
@@ -453,7 +444,6 @@ impl World {
     fn strike(&mut self, fault: Fault) {
         self.say(|| format!("{fault:?}"));
         let primary = self.primary();
-        let others = |place: Place| (0..NODES).filter(move |other| *other != place);
         match fault {
             Fault::Crash(place, ms) => self.crash(place.unwrap_or(primary), ms),
             Fault::Stop(place, ms) => {
@@ -463,31 +453,16 @@ impl World {
                     self.after(ms, Happening::Resume(place, self.nodes[place].life));
                 }
             }
-            Fault::Island(place) => {
-                let place = place.unwrap_or(primary);
-                for other in others(place) {
-                    self.network.cut(place, other);
-                    self.network.cut(other, place);
-                }
-            }
+            Fault::Island(place) => self.network.cut_node(place.unwrap_or(primary), NODES, true, true),
             Fault::Unled(place) => {
                 let place = place.unwrap_or(primary);
                 self.network.cut(place, NODES);
                 self.network.cut(NODES, place);
             }
             Fault::OneWay { place, mute } => {
-                let place = place.unwrap_or(primary);
-                for other in (0..=NODES).filter(|other| *other != place) {
-                    match mute {
-                        true => self.network.cut(place, other),
-                        false => self.network.cut(other, place),
-                    }
-                }
+                self.network.cut_node(place.unwrap_or(primary), NODES + 1, mute, !mute);
             }
-            Fault::Isolate(place) => {
-                let place = place.unwrap_or(primary);
-                self.network.split(|other| other == place, NODES + 1);
-            }
+            Fault::Isolate(place) => self.network.cut_node(place.unwrap_or(primary), NODES + 1, true, true),
             Fault::CutLink(from, to) => self.network.cut(from, to),
             Fault::Mend => self.network.mend(),
             Fault::NoQuorum(ms) => {

@@ -66,15 +66,11 @@ impl Character {
 
     /// The next fault.
     pub fn next(&self, random: &mut Random, places: usize) -> Fault {
-        let total: u64 = self.weights.iter().sum();
-        let mut drawn = random.within(0..total + 1);
-        for (kind, weight) in self.weights.iter().enumerate() {
-            match drawn.checked_sub(*weight) {
-                Some(rest) => drawn = rest,
-                None => return draw(kind, random, places),
-            }
+        let [crashes, stops, network, members] = self.weights;
+        match random.weighted(&[crashes, stops, network, members, 1]) {
+            4 => Fault::Mend,
+            kind => draw(kind, random, places),
         }
-        Fault::Mend
     }
 }
 

@@ -2,13 +2,28 @@
 //!
 //! Cutting a link is one-way, so that half-open partitions are as common as clean ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::random::Random;
 
 /// A node's place in the world.
 pub type Place = usize;
+
+/// Links whose messages keep their order, as on TCP connections.
+#[derive(Debug, Default)]
+pub(crate) struct Connections {
+    last_arrival: BTreeMap<(Place, Place), u64>,
+}
+
+impl Connections {
+    /// When the link's next message arrives.
+    pub(crate) fn arrival(&mut self, from: Place, to: Place, earliest: u64) -> u64 {
+        let last = self.last_arrival.entry((from, to)).or_default();
+        *last = earliest.max(*last);
+        *last
+    }
+}
 
 /// How links behave.
 #[derive(Debug, Clone)]
@@ -61,6 +76,18 @@ impl Network {
     /// Cuts one direction.
     pub fn cut(&mut self, from: Place, to: Place) {
         self.cut.insert((from, to));
+    }
+
+    /// Cuts the links from a node if it is `mute`, and the links to it if it is `deaf`.
+    pub(crate) fn cut_node(&mut self, node: Place, places: usize, mute: bool, deaf: bool) {
+        for other in (0..places).filter(|other| *other != node) {
+            if mute {
+                self.cut(node, other);
+            }
+            if deaf {
+                self.cut(other, node);
+            }
+        }
     }
 
     /// Cuts all links between the two sides, both ways.

@@ -39,6 +39,17 @@ impl Random {
         self.within(0..1000) < permille
     }
 
+    /// An index, with a chance in proportion to its weight.
+    pub(crate) fn weighted(&mut self, weights: &[u64]) -> usize {
+        let mut drawn = self.within(0..weights.iter().sum());
+        let mut index = 0;
+        while drawn >= weights[index] {
+            drawn -= weights[index];
+            index += 1;
+        }
+        index
+    }
+
     /// One of them; none of none.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
         (!from.is_empty()).then(|| from[self.below(from.len())])

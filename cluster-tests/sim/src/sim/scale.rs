@@ -23,6 +23,7 @@ use prost::Message as _;
 use super::network::Place;
 use super::node::{Asker, Effect, Input, Node};
 use super::random::Random;
+use crate::events::Queue;
 
 const ZONES: usize = 3;
 /// What a message counts beside its variable part.
@@ -72,8 +73,8 @@ struct World {
     now: u64,
     nodes: Vec<Node>,
     places: BTreeMap<RaftId, Place>,
-    /// By arrival time. No input stands for a finished sync.
-    queue: BTreeMap<u64, Vec<(Place, Option<Input>)>>,
+    /// No input stands for a finished sync.
+    queue: Queue<(Place, Option<Input>)>,
     leader: Place,
     watchers: BTreeMap<Place, Watcher>,
     /// The topology of the watcher that applies its stream.
@@ -315,11 +316,9 @@ impl World {
     fn tick(&mut self) {
         for _ in 0..TICK_MS {
             self.now += 1;
-            self.queue
-                .remove(&self.now)
-                .into_iter()
-                .flatten()
-                .for_each(|(place, input)| self.deliver(place, input));
+            while let Some((_, (place, input))) = self.queue.pop_due(self.now) {
+                self.deliver(place, input);
+            }
         }
         self.cost.ms += TICK_MS;
         let votes = |place: &Place| self.machine(*place).and_then(Machine::ticks_until_due).is_some();
@@ -352,9 +351,9 @@ impl World {
                     if [place, to].contains(&self.leader) {
                         self.count(1, message.encoded_len());
                     }
-                    self.queue.entry(self.now + 1).or_default().push((to, Some(Input::Raft(message))));
+                    self.queue.schedule(self.now + 1, (to, Some(Input::Raft(message))));
                 }
-                Effect::Sync(ms) => self.queue.entry(self.now + ms).or_default().push((place, None)),
+                Effect::Sync(ms) => self.queue.schedule(self.now + ms, (place, None)),
                 Effect::Decided(_, outcome) => assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}"),
                 Effect::Wrote(_) | Effect::Published(_) | Effect::Answer(..) | Effect::Read { .. } => {}
             }

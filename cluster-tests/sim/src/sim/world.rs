@@ -8,7 +8,7 @@ mod requests;
 mod rest;
 mod strikes;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use nuthatch_cluster::topology::{ClusterVersion, GroupId, RaftId};
 use nuthatch_proto::ids::NodeId;
@@ -22,6 +22,7 @@ use super::random::Random;
 use super::seeds::Runs;
 use super::workload::{Client, Numbers, Purpose};
 use super::{Mutation, Report, Violation};
+use crate::events::{Queue, Trace};
 
 pub use drills::Drill;
 
@@ -72,8 +73,7 @@ pub struct World {
     /// What chance there is in changes of copies: apart, so that such a change delays nothing and loses no message.
     copies: Random,
     now: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
-    scheduled: u64,
+    queue: Queue<Happening>,
     nodes: Vec<Node>,
     network: Network,
     character: Character,
@@ -97,21 +97,18 @@ pub struct World {
     backup: Option<drills::Backup>,
     healed_at: Option<u64>,
     report: Report,
-    trace: VecDeque<String>,
+    trace: Trace,
 }
 
 /// For whoever runs many seeds.
 pub const RUNS: Runs<Options, Report> =
-    Runs { test: "sim", run, traced: |options| Options { trace: true, ..options } };
+    Runs { test: "protocols metadata::", run, traced: |options| Options { trace: true, ..options } };
 
 /// Runs a seed.
 pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
     let mut world = World::new(seed, options);
-    let what = match world.run_to_rest() {
-        Ok(()) => return Ok(world.report),
-        Err(what) => what,
-    };
-    Err(Violation { seed, test: "sim", at_ms: world.now, what, trace: world.trace.into() })
+    world.run_to_rest().map_err(|what| world.trace.violation(seed, RUNS.test, world.now, what))?;
+    Ok(world.report)
 }
 
 impl World {
@@ -143,8 +140,7 @@ impl World {
             random,
             copies: Random::new(!seed),
             now: 0,
-            queue: BTreeMap::new(),
-            scheduled: 0,
+            queue: Queue::default(),
             nodes,
             network,
             character,
@@ -161,7 +157,7 @@ impl World {
             backup: None,
             healed_at: None,
             report: Report::default(),
-            trace: VecDeque::new(),
+            trace: Trace::new(options.trace, TRACE_MAX),
         };
         world.begin();
         world
@@ -186,10 +182,12 @@ impl World {
     }
 
     fn run_to_rest(&mut self) -> Result<(), String> {
-        while let Some(((at, _), happening)) = self.queue.pop_first() {
+        while let Some((at, happening)) = self.queue.pop() {
             self.now = at;
             self.report.steps += 1;
-            self.note(&happening);
+            if !matches!(happening, Happening::Tick(..) | Happening::Upkeep) {
+                self.trace.record(at, || format!("{happening:?}").chars().take(400).collect());
+            }
             self.happen(happening)?;
             if let Some(since) = self.healed_at {
                 if self.at_rest()? && !self.restore_backup()? {
@@ -214,24 +212,8 @@ impl World {
         Err("liveness: nothing happens any more".to_owned())
     }
 
-    fn note(&mut self, happening: &Happening) {
-        if self.options.trace && !matches!(happening, Happening::Tick(..) | Happening::Upkeep) {
-            let mut line = format!("{:>6} {happening:?}", self.now);
-            line.truncate(400);
-            self.trace_line(line);
-        }
-    }
-
-    fn trace_line(&mut self, line: String) {
-        if self.trace.len() >= TRACE_MAX {
-            self.trace.pop_front();
-        }
-        self.trace.push_back(line);
-    }
-
     fn after(&mut self, ms: u64, happening: Happening) {
-        self.scheduled += 1;
-        self.queue.insert((self.now + ms, self.scheduled), happening);
+        self.queue.schedule(self.now + ms, happening);
     }
 
     fn happen(&mut self, happening: Happening) -> Result<(), String> {

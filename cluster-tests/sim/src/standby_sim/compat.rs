@@ -7,7 +7,7 @@ use crate::sim::seeds::Runs;
 
 /// Runs seeds.
 pub const RUNS: Runs<Options, Report> = Runs {
-    test: "handover standby",
+    test: internal::RUNS.test,
     run: |seed, options| world::run(seed, options.current()).map(Report::of),
     traced: |options| Options { trace: true, ..options },
 };

@@ -6,8 +6,11 @@ use super::world;
 use crate::sim::seeds::Runs;
 
 /// Runs seeds.
-pub const RUNS: Runs<Options, Report> =
-    Runs { test: "handover standby", run: world::run, traced: |options| Options { trace: true, ..options } };
+pub const RUNS: Runs<Options, Report> = Runs {
+    test: "protocols standby::",
+    run: world::run,
+    traced: |options| Options { trace: true, ..options },
+};
 
 /// What may happen besides writes and delays.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! Time, clients, operators and faults. Each step lets one random primary work, so all delays vary.
 
 use std::collections::BTreeMap;
-use std::fmt::Arguments;
 use std::rc::Rc;
 
 use nuthatch_cluster::standby::Primary;
@@ -17,6 +16,7 @@ use super::internal::{Mistake, Options, Report, Scenario};
 use super::link::{Follower, Limits};
 use super::shard::{Entry, Shard};
 use super::{RUNS, SLOTS, slots};
+use crate::events::Trace;
 use crate::sim::Violation;
 use crate::sim::random::Random;
 
@@ -47,7 +47,7 @@ struct World {
     has_lost_data: bool,
     checker: Checker,
     report: Report,
-    trace: Vec<String>,
+    trace: Trace,
 }
 
 pub(super) fn run(seed: u64, options: Options) -> Result<Report, Violation> {
@@ -70,12 +70,10 @@ pub(super) fn run(seed: u64, options: Options) -> Result<Report, Violation> {
         has_lost_data: false,
         checker: Checker::default(),
         report: Report::default(),
-        trace: Vec::new(),
+        trace: Trace::new(options.trace, usize::MAX),
     };
-    match world.run() {
-        Ok(()) => Ok(world.report),
-        Err(what) => Err(Violation { seed, test: RUNS.test, at_ms: world.now, what, trace: world.trace }),
-    }
+    world.run().map_err(|what| world.trace.violation(seed, RUNS.test, world.now, what))?;
+    Ok(world.report)
 }
 
 impl World {
@@ -93,10 +91,6 @@ impl World {
             }
         }
         self.heal()
-    }
-
-    fn note(&mut self, event: Arguments<'_>) {
-        self.trace.extend(self.options.trace.then(|| format!("{} {event}", self.now)));
     }
 
     /// The roles of the active cluster and of the other.
@@ -163,7 +157,7 @@ impl World {
                 if let Some(slot) = self.clusters[side].migrate(!self.options.scenario.allows_recopies()) {
                     self.report.migrations += 1;
                     self.checker.note_migrated(self.clusters[side].owner(slot), slot);
-                    self.note(format_args!("cluster {side} has moved slot {slot}"));
+                    self.trace.record(self.now, || format!("cluster {side} has moved slot {slot}"));
                 }
             }
             12..14 => clean_up(shard, slot, self.options.mistake),
@@ -218,8 +212,7 @@ impl World {
         }
         if link.stalled_until <= self.now && self.random.chance(800) {
             if let Some(message) = link.messages.pop_front() {
-                let event = || format!("{} {side}.{index} from {from}: {message:?}", self.now);
-                self.trace.extend(self.options.trace.then(event));
+                self.trace.record(self.now, || format!("{side}.{index} from {from}: {message:?}"));
                 self.report += follower.receive(shard, self.now, key, message, mistake, &mut self.checker)?;
             } else if link.is_closed {
                 follower.disconnect(key);
@@ -241,7 +234,7 @@ impl World {
             Scenario::Switchovers => 18..23,
         };
         let event = self.random.within(events);
-        self.note(format_args!("event {event} at {side}.{index}, slot {slot}"));
+        self.trace.record(self.now, || format!("event {event} at {side}.{index}, slot {slot}"));
         match event {
             0..8 => {
                 // A slot that moves twice before the standby has followed is copied.
@@ -329,7 +322,7 @@ impl World {
 
     fn commit(&mut self, side: usize, pair: Pair) {
         if self.clusters[side].propose(pair.change()) {
-            self.note(format_args!("cluster {side} commits {pair}"));
+            self.trace.record(self.now, || format!("cluster {side} commits {pair}"));
             if side != self.active && pair.role == Role::Active && pair.generation >= self.checker.forced {
                 self.active = side;
                 self.report.switchovers += usize::from(!pair.must_fence);

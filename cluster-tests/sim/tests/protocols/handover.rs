@@ -1,7 +1,4 @@
 //! Slots that move between shards under faults: a few hundred seeds, and the proof that each rule counts.
-//!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-sim --test protocols handover::` replays a seed with its trace;
-//! `NUTHATCH_SIM_SEEDS=10000` runs more of them.
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_sim::handover_sim::Report;
@@ -20,13 +17,6 @@ fn no_write_is_lost_and_every_migration_ends() {
     let is_one = variable("NUTHATCH_SIM_SEED").is_some();
     let met = [commits, aborts, failovers[0], failovers[1], total.flushes, total.overflows];
     assert!(is_one || met.iter().all(|count| *count > 0), "something never happened: {total:?}");
-}
-
-#[test]
-fn a_seed_is_a_run() {
-    let run = |seed| RUNS.try_seed(seed, Options::default());
-    assert_eq!(run(11), run(11));
-    assert_ne!(run(11), run(12));
 }
 
 #[test]
@@ -89,13 +79,6 @@ mod standby {
     #[test]
     fn writes_that_a_failback_discarded_do_not_return() {
         RUNS.check(1015, Options::default());
-    }
-
-    #[test]
-    fn a_seed_is_a_run() {
-        let run = |seed| RUNS.try_seed(seed, Options::default());
-        assert_eq!(run(11), run(11));
-        assert_ne!(run(11), run(12));
     }
 
     #[test]

@@ -1,8 +1,5 @@
 //! The metadata group under faults: a few hundred seeds, those that once failed by name, and the proof that
 //! the simulator notices what it is there to notice.
-//!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-sim --test protocols metadata::` replays a seed with its trace;
-//! `NUTHATCH_SIM_SEEDS=50000` runs more of them.
 
 use nuthatch_sim::sim::seeds::variable;
 use nuthatch_sim::sim::world::{Drill, Options, RUNS};
@@ -84,13 +81,6 @@ fn seed_4_a_request_that_outlives_its_outcome() {
 #[test]
 fn seed_331_a_leader_that_is_removed() {
     RUNS.check(331, Options::default());
-}
-
-#[test]
-fn a_seed_is_a_run() {
-    let run = |seed| RUNS.try_seed(seed, Options::default());
-    assert_eq!(run(11), run(11));
-    assert_ne!(run(11), run(12));
 }
 
 /// Some seed must show that the rule is broken.

@@ -1,7 +1,4 @@
 //! A shard under faults: a few hundred seeds, and the proof that each rule of the machines counts.
-//!
-//! `NUTHATCH_SIM_SEED=1234 cargo test -p nuthatch-sim --test protocols replication::` replays a seed with its trace;
-//! `NUTHATCH_SIM_SEEDS=10000` runs more of them.
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_sim::shard_sim::Report;
@@ -37,13 +34,6 @@ fn clocks_that_run_wild_cost_stale_reads_and_nothing_else() {
     let total = RUNS.check_seeds(variable("NUTHATCH_SIM_SEEDS").unwrap_or(WILD_SEEDS), options);
     let is_one = variable("NUTHATCH_SIM_SEED").is_some();
     assert!(is_one || total.stale_reads > 0, "the clocks were not wild enough: {total:?}");
-}
-
-#[test]
-fn a_seed_is_a_run() {
-    let run = |seed| RUNS.try_seed(seed, Options::default());
-    assert_eq!(run(11), run(11));
-    assert_ne!(run(11), run(12));
 }
 
 #[test]

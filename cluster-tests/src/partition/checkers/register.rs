@@ -1,16 +1,8 @@
-//! Reads that no order of the operations explains, for keys whose every write has a value of its own.
-//!
-//! All operations on one value, its write and the reads that returned it, form a *cluster*: in a correct order they stand
-//! together, because a value that was overwritten never comes back. A value has certainly taken effect when the first of its
-//! operations has ended (`settled`). It certainly held at some time after each of its operations began. So a read of `v` is
-//! *stale* if another value had settled before it began, and one of that value's operations had begun after `v` settled: then
-//! the other value came after `v`, and before the read.
-//!
-//! This is the test with zones of Gibbons and Korach ("Testing shared memories", 1997), done in the order of time so that it
-//! names the reads and their age instead of only saying no: a history has no such read, and no impossible one, exactly if
-//! it is linearizable. It takes O(n log n), for the sorting.
+//! Reads that no order of the operations explains. `nuthatch_sim::register` checks the history of each key.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
+
+use nuthatch_sim::register::{self, Access, Anomaly};
 
 use crate::partition::history::{Action, Effect, Micros, Operation};
 use crate::partition::keys::Key;
@@ -51,18 +43,6 @@ impl Findings {
     }
 }
 
-/// What is known of a value; none is what a key holds before its first write.
-#[derive(Debug, Clone, Copy)]
-struct Value {
-    /// When its write began.
-    begun: Micros,
-    settled: Micros,
-    /// When the latest of its operations began, as far as time has come.
-    latest: Micros,
-}
-
-const INITIAL: Value = Value { begun: 0, settled: 0, latest: 0 };
-
 /// How many registers hold something for certain, and how many of them nobody looked at in the end.
 pub fn unread(operations: &[Operation]) -> (usize, usize) {
     let mut keys: BTreeMap<Key, (Micros, Micros)> = BTreeMap::new();
@@ -82,105 +62,32 @@ pub fn unread(operations: &[Operation]) -> (usize, usize) {
 /// Judges all keys.
 pub fn check(operations: &[Operation]) -> Findings {
     let mut keys: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
-    for operation in operations {
-        keys.entry(operation.key).or_default().push(operation);
-    }
+    let is_relevant = |operation: &&Operation| match operation.action {
+        Action::Read => operation.answer.effect() == Effect::Happened,
+        Action::Write => operation.answer.effect() != Effect::None,
+    };
     let mut findings = Findings::default();
-    for mut operations in keys.into_values() {
-        operations.sort_by_key(|operation| operation.from);
-        check_key(&operations, &mut findings);
+    for operation in operations.iter().filter(is_relevant) {
+        keys.entry(operation.key).or_default().push(operation);
+        findings.reads += usize::from(operation.action == Action::Read);
     }
+    for operations in keys.into_values() {
+        let history: Vec<_> = operations.iter().copied().map(access).collect();
+        for (index, anomaly) in register::check(&history) {
+            let read = *operations[index];
+            match anomaly {
+                Anomaly::Impossible => findings.impossible.push(read),
+                Anomaly::Stale(age) => findings.stale.push(Stale { read, age }),
+            }
+        }
+    }
+    findings.reads -= findings.impossible.len();
     findings
 }
 
-fn check_key(operations: &[&Operation], findings: &mut Findings) {
-    let mut values = values(operations);
-    let mut sound = Vec::new();
-    for operation in operations {
-        let is_read = operation.action == Action::Read;
-        if is_read && operation.answer.effect() != Effect::Happened {
-            continue;
-        }
-        let known = values.get_mut(&operation.value).filter(|value| value.begun <= operation.to);
-        match known {
-            Some(value) if is_read => value.settled = value.settled.min(operation.to),
-            Some(_) => {}
-            None if is_read => {
-                findings.impossible.push(**operation);
-                continue;
-            }
-            None => continue,
-        }
-        findings.reads += usize::from(is_read);
-        sound.push(*operation);
-    }
-    find_stale(&sound, &mut values, &mut findings.stale);
-}
-
-/// The values that may have been written, as their writes alone tell.
-fn values(operations: &[&Operation]) -> HashMap<Option<u64>, Value> {
-    let mut values = HashMap::from([(None, INITIAL)]);
-    for write in operations.iter().filter(|operation| operation.action == Action::Write) {
-        let settled = match write.answer.effect() {
-            Effect::Happened => write.to,
-            // Only a read can show that it took effect.
-            Effect::Unknown => Micros::MAX,
-            Effect::None => continue,
-        };
-        values.insert(write.value, Value { begun: write.from, settled, latest: write.from });
-    }
-    values
-}
-
-/// A settled value of which an operation had begun by then: whatever settled before that is older.
-struct Step {
-    time: Micros,
-    latest: Micros,
-    value: Option<u64>,
-}
-
-/// Goes through the operations in the order in which they began, and lets values settle in between.
-fn find_stale(operations: &[&Operation], values: &mut HashMap<Option<u64>, Value>, stale: &mut Vec<Stale>) {
-    let mut settling: Vec<_> = values.iter().map(|(value, known)| (known.settled, *value)).collect();
-    settling.sort_unstable();
-    let mut settling = settling.into_iter().peekable();
-    let mut steps: Vec<Step> = Vec::new();
-    // The two newest values by `latest`, for the newest may be the one that is read.
-    let mut newest: [(Micros, Option<Option<u64>>); 2] = [(0, None); 2];
-    let mut advance = |time, latest, value, newest: &mut [(Micros, Option<Option<u64>>); 2]| {
-        steps.push(Step { time, latest, value });
-        if newest[0].1 == Some(value) {
-            newest[0].0 = newest[0].0.max(latest);
-        } else if newest[0].1.is_none() || latest >= newest[0].0 {
-            *newest = [(latest, Some(value)), newest[0]];
-        } else if newest[1].1 == Some(value) || newest[1].1.is_none() || latest >= newest[1].0 {
-            newest[1] = (latest.max(newest[1].0), Some(value));
-        }
-    };
-    let mut found = Vec::new();
-    for operation in operations {
-        while let Some((time, value)) = settling.next_if(|(settled, _)| *settled < operation.from) {
-            advance(time, values[&value].latest, value, &mut newest);
-        }
-        let Some(known) = values.get_mut(&operation.value) else { continue };
-        let other = newest.iter().find(|(_, value)| value.is_some_and(|value| value != operation.value));
-        if operation.action == Action::Read && other.is_some_and(|(latest, _)| *latest > known.settled) {
-            // It shows that this value came back, not that the other one is older.
-            found.push((operation, known.settled));
-            continue;
-        }
-        known.latest = known.latest.max(operation.from);
-        if known.settled < operation.from {
-            advance(operation.from, operation.from, operation.value, &mut newest);
-        }
-    }
-    for (read, settled) in found {
-        // The first moment at which another value was certainly newer.
-        let first = steps.partition_point(|step| step.time <= settled);
-        let newer = |step: &&Step| step.value != read.value && step.latest > settled;
-        let since = steps[first..].iter().find(newer).map_or(read.from, |step| step.time);
-        stale.push(Stale { read: **read, age: read.from.saturating_sub(since) });
-    }
+fn access(operation: &Operation) -> Access {
+    let to = if operation.answer.effect() == Effect::Happened { operation.to } else { Micros::MAX };
+    Access { is_read: operation.action == Action::Read, value: operation.value, from: operation.from, to }
 }
 
 #[cfg(test)]

@@ -17,7 +17,8 @@ pub(crate) fn run(seed: u64, options: entry_sim::Options) -> Result<Report, Viol
     let mut world = World::new(seed, Options { broken: None, trace: options.trace });
     world.awaits_receipts = options.mistake != Some(Mistake::EarlyHandover);
     let mut entries = Entries::new(seed, options, &world);
-    world.run_to_rest(seed, MIGRATIONS.test, &mut |world| entries.step(world.now, world))?;
+    let outcome = world.run_to_rest(&mut |world| entries.step(world.now, world));
+    outcome.map_err(|what| world.trace.violation(seed, MIGRATIONS.test, world.now, what))?;
     Ok(entries.report)
 }
 

@@ -19,12 +19,9 @@ pub(crate) fn run(seed: u64, options: entry_sim::Options) -> Result<Report, Viol
         world.metadata.set_version(ClusterVersion::V5);
     }
     let mut entries = Entries::new(seed, options, &world);
-    match world.run_to_rest(&mut |world| entries.step(world.now, world)) {
-        Ok(()) => Ok(entries.report),
-        Err(what) => {
-            Err(Violation { seed, test: FAILOVERS.test, at_ms: world.now, what, trace: world.trace.into() })
-        }
-    }
+    let outcome = world.run_to_rest(&mut |world| entries.step(world.now, world));
+    outcome.map_err(|what| world.trace.violation(seed, FAILOVERS.test, world.now, what))?;
+    Ok(entries.report)
 }
 
 impl Nodes for World {

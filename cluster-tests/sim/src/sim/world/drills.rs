@@ -77,7 +77,7 @@ impl World {
 
         self.ledger.rebuilt(&rebuilt.topology, base.applied());
         // Raft messages of the old group stay in flight. Its answers are void, so clients ask the new one.
-        self.queue.retain(|_, happening| !matches!(happening, Happening::Answer(..)));
+        self.queue.cancel(|happening| matches!(happening, Happening::Answer(..)));
         self.clients[self.writers..].iter_mut().for_each(|client| client.request = None);
         self.strangers.clear();
         self.leaving.clear();

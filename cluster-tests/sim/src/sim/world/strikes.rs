@@ -9,9 +9,7 @@ use super::{Client, Fault, Happening, Input, Mutation, Place, Purpose, World};
 
 impl World {
     pub(super) fn strike(&mut self, fault: Fault) {
-        if self.options.trace {
-            self.trace_line(format!("{:>6} {fault:?}", self.now));
-        }
+        self.trace.record(self.now, || format!("{fault:?}"));
         let places = self.nodes.len();
         match fault {
             Fault::Crash(place, ms) => self.crash(place, ms),
@@ -24,14 +22,7 @@ impl World {
             Fault::Split(sides) => self.network.split(|place| sides >> place & 1 == 1, places),
             Fault::CutLeader { mute, deaf } => {
                 let Some(leader) = self.leader() else { return };
-                for other in (0..places).filter(|other| *other != leader) {
-                    if mute {
-                        self.network.cut(leader, other);
-                    }
-                    if deaf {
-                        self.network.cut(other, leader);
-                    }
-                }
+                self.network.cut_node(leader, places, mute, deaf);
             }
             Fault::Rivals(ms) => {
                 let Some(leader) = self.leader() else { return };
