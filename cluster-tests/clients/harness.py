@@ -182,13 +182,11 @@ class Server:
         self.process.kill()
         self.process.wait()
 
-    def stop(self) -> float:
-        """Sends SIGTERM and expects a clean exit. Returns the seconds it took."""
-        begin = time.monotonic()
+    def stop(self) -> None:
+        """Sends SIGTERM and expects a clean exit."""
         self.process.terminate()
         if self.process.wait(timeout=30) != 0:
             sys.exit(f"{self.port} ended with {self.process.returncode}")
-        return time.monotonic() - begin
 
 
 class Node(Server):
