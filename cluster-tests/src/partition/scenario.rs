@@ -679,11 +679,8 @@ pub const ALL: [Scenario; 59] = [
 ];
 
 /// The numbers of the list that are not tried here: what they are, and where they are tried.
-pub const ELSEWHERE: [(u32, &str, &str); 1] = [(
-    21,
-    "packets that come twice or in another order",
-    "cargo test -p nuthatch-sim --test protocols",
-)];
+pub const ELSEWHERE: [(u32, &str, &str); 1] =
+    [(21, "packets that come twice or in another order", "cargo test -p nuthatch-sim --test protocols")];
 
 /// Every scenario: [`ALL`], then those for proxy ports, the single layout and a standby.
 #[doc(hidden)]

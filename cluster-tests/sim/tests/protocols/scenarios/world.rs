@@ -14,10 +14,10 @@ use nuthatch_cluster::topology::{
     StorageId, Topology, TopologyChange,
 };
 use nuthatch_cluster::views::{self, LocalView};
-use nuthatch_sim::transcript::Subject;
 use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
+use nuthatch_sim::transcript::Subject;
 
 /// One cluster, and which life each node's process lives.
 #[derive(Default)]
