@@ -62,7 +62,8 @@ pub enum StartError {
     /// It cannot listen there.
     #[error(
         "option '{option}': cannot listen on {address}: {source}; free the port, or choose another \
-         port or `bind` address"
+         port or `{}` address",
+        if option.starts_with("http-") { "http-bind" } else { "bind" }
     )]
     Listen {
         /// The option that is at fault.
