@@ -200,6 +200,16 @@ fn uris_are_read_from_every_accepted_certificate() {
     assert_eq!(Certificate::parse(&chain.presented[0]).unwrap().uris, ["spiffe://a.test/app"]);
 }
 
+/// The reasons for our own parser: x509-cert refuses the first two, and x509-parser misses the common name of the third.
+#[test]
+fn certificates_that_other_parsers_fail_on_are_accepted_and_read() {
+    for leaf in ["ancient", "extension=2.999.1", "name=-"] {
+        let chain = chain(&format!("ca > {leaf}"));
+        assert_eq!(chain.verdict(), BOTH, "{leaf}");
+        assert_eq!(Certificate::parse(&chain.presented[0]).unwrap().common_name.as_deref(), Some("n1"));
+    }
+}
+
 #[test]
 fn damaged_certificates_keep_the_invariants_of_the_parsers() {
     for der in (0..8).flat_map(|seed| chain(&random_description(seed)).presented) {

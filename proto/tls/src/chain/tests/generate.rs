@@ -37,10 +37,10 @@ fn bits(bytes: &[u8]) -> Vec<u8> {
     encode(0x03, &[&[0], bytes].concat())
 }
 
-/// `O:Our_Shop/CN:app`, where `_` is a space. `o` is `O` as a PrintableString.
+/// `O:Our_Shop/CN:app`, where `_` is a space. `o` is `O` as a PrintableString, and `-` is an empty component.
 fn directory(text: &str) -> Vec<u8> {
     let component = |part: &str| {
-        let (kind, value) = part.split_once(':').unwrap();
+        let Some((kind, value)) = part.split_once(':') else { return encode(0x31, &[]) };
         let (id, tag) = match kind {
             "CN" => ("2.5.4.3", 0x0c),
             "O" => ("2.5.4.10", 0x0c),
@@ -154,7 +154,8 @@ impl Words<'_> {
             ("2.5.29.35", sequence(&[&encode(0x80, &[signer])])),
         ]
         .map(|(id, value)| sequence(&[&oid(id), &encode(OCTET_STRING, &value)]));
-        let extensions = encode(EXTENSIONS, &sequence(&[&own, &authority, &self.extensions()]));
+        let other = Vec::from_iter(self.values("extension").flat_map(|id| sequence(&[&oid(id), b"\x04\0"])));
+        let extensions = encode(EXTENSIONS, &sequence(&[&own, &authority, &other, &self.extensions()]));
         let fields = if self.has("ids") {
             [fields, encode(0x81, b"\0i"), encode(0x82, b"\0s")].concat()
         } else {
