@@ -95,8 +95,8 @@ fn the_last_copy_waits_for_a_witness_but_not_for_a_proxy_only_node() {
     let sidecar = Server::proxy_only(SERVER, &nodes, &[]);
     sidecar.await_ready();
     let [mut primary, mut replica, mut witness] = nodes;
+    // The topology does not show the crash yet.
     replica.kill();
-    write_alone(&primary);
     primary.signal("TERM");
     await_log(&primary, RUNNING);
     primary.refuses("SHUTDOWN ABORT", "No shutdown in progress");

@@ -17,17 +17,22 @@ pub fn reason_to_stay_without(topology: &Topology, id: NodeId, exiting: &[NodeId
     let is_up = |node: &&Node| {
         let grant = Grant { node: node.id, incarnation: node.incarnation };
         topology.is_running(grant)
-            && !exiting.contains(&node.id)
             && (node.witness || topology.shard_of(node.id).is_some_and(|shard| shard.is_in_sync(grant)))
     };
     let (me, shard) = (topology.node(id).filter(is_up)?, topology.shard_of(id)?);
-    let copies = shard.members().filter_map(|id| topology.node(id)).filter(is_up).count();
+    let remains = |node: &&Node| is_up(node) && !exiting.contains(&node.id);
+    let copies = shard.members().filter_map(|id| topology.node(id)).filter(remains).count();
     if copies == 1 && !shard.replicas.is_empty() && topology.has_slots(shard.id) {
         return Some("it has the last in-sync copy of its shard");
     }
     let voters = topology.nodes().filter(|node| node.role == Role::Voter);
-    let (all, up) = (voters.clone().count(), voters.filter(is_up).count());
-    (me.role == Role::Voter && up < all && up == all / 2 + 1).then_some("the majority needs its vote")
+    let all = voters.clone().count();
+    let majority = all / 2 + 1;
+    let has_majority = voters.clone().filter(is_up).count() >= majority;
+    // Fewer than a majority is a reason too, because the exiting voters may still decide to stay.
+    let remaining = voters.filter(remains).count();
+    (me.role == Role::Voter && has_majority && remaining < all && remaining <= majority)
+        .then_some("the majority needs its vote")
 }
 
 /// What a node knows of another member after probing it.
@@ -103,6 +108,15 @@ mod tests {
         let degraded =
             apply(whole, &[TopologyChange::SetState { node, incarnation, state: NodeState::Failed }]);
         assert_eq!(stays(&degraded), [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_voter_stays_however_many_others_are_exiting() {
+        let voters = [10, 11].map(|n| TopologyChange::SetRole { node: node_id(n), role: Role::Voter });
+        let topology = apply(cluster("abc"), &voters);
+        let others = [1, 11].map(node_id);
+        let stays = |count: usize| reason_to_stay_without(&topology, node_id(10), &others[..count]).is_some();
+        assert_eq!([0, 1, 2].map(stays), [false, true, true]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use nuthatch_cluster::internal::stopping::{
     ClusterStatus, MemberStatus, cluster_status, reason_to_stay_without,
 };
 use nuthatch_cluster::placement::reason_to_stay;
+use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Node, Role};
 use nuthatch_proto::ids::NodeId;
 use tokio::task::JoinSet;
@@ -19,7 +20,6 @@ use crate::cluster::metadata::Members;
 use crate::cluster::metadata::stop_notices::StopState;
 
 const POLL: Duration = Duration::from_millis(500);
-const EXIT_RETRY_MILLIS_MAX: u64 = 1000;
 
 /// How long a silent member can delay this node's exit.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +47,12 @@ impl MetadataHandle {
             let mut members = self
                 .probe_members(|node| node.shard == me.shard || (is_voter && node.role == Role::Voter))
                 .await;
-            members.retain(|_, status| *status == MemberStatus::Exiting);
+            members.retain(|_, status| match status {
+                MemberStatus::Running | MemberStatus::Stopping => false,
+                MemberStatus::Exiting | MemberStatus::Exited => true,
+                // All members are silent to a node that is cut off, and the cluster does without that node.
+                MemberStatus::Silent => self.shared.raft.contact(&self.view()) == MetadataContact::Valid,
+            });
             reason =
                 reason_to_stay_without(&self.view().topology, view.me, &Vec::from_iter(members.into_keys()));
         }
@@ -58,13 +63,16 @@ impl MetadataHandle {
 
     /// Repeats [`Self::try_exit`] until it succeeds.
     pub(crate) async fn await_exit(&self) {
+        let mut attempt = Duration::ZERO;
         loop {
-            // The pause is random, so that two nodes do not keep giving way to each other.
-            let pause = RandomState::new().hash_one(()) % EXIT_RETRY_MILLIS_MAX;
-            sleep(Duration::from_millis(pause)).await;
+            // The pause is random and can outlast an attempt, so that two nodes do not keep giving way to each other.
+            let percent = (RandomState::new().hash_one(()) % 200) as u32;
+            sleep((POLL + attempt) * percent / 100).await;
+            let began = Instant::now();
             if self.try_exit().await.is_ok() {
                 return;
             }
+            attempt = began.elapsed();
         }
     }
 
