@@ -222,3 +222,16 @@ fn commands_wait_out_a_long_failover_timeout_after_a_restart_from_disk() {
         })
     });
 }
+
+#[test]
+fn a_member_that_returns_without_a_restart_is_no_longer_failed() {
+    let nodes = join(blank::<3>(&["--cluster-node-timeout", "1000"]));
+    let has_failed = || nodes[0].run("CLUSTER NODES").contains(",fail ");
+    // The leader probes one of them first in each turn, and the other last.
+    for node in &nodes[1..] {
+        node.signal("STOP");
+        eventually("it is marked as failed", has_failed);
+        node.signal("CONT");
+        eventually("the mark is cleared", || !has_failed());
+    }
+}

@@ -36,13 +36,17 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
         let before = std::mem::take(&mut doubted);
         let mut changes = Vec::new();
         for node in others {
-            let Some(state) = seen.get(&node.id).and_then(|peer| news(node, peer)) else { continue };
+            let is_answering = shared.members.presence.is_answering(node.id);
+            let Some(state) = seen.get(&node.id).and_then(|peer| news(node, peer, is_answering)) else {
+                continue;
+            };
             // A new leader may not have probed it since it failed.
             if state == NodeState::Active && !shared.members.presence.has_just_answered(node.id) {
                 continue;
             }
-            if !before.contains(&node.id) {
-                doubted.insert(node.id);
+            // A restarted node must not fail for the silence of its previous incarnation.
+            if !before.contains(&(node.id, node.incarnation)) {
+                doubted.insert((node.id, node.incarnation));
                 continue;
             }
             if view.topology.is_proxy_node(node.id) {
@@ -65,11 +69,13 @@ pub(crate) async fn declare(shared: Arc<Shared>) {
 }
 
 /// What the member should be declared as, if it is something else.
-fn news(node: &Node, seen: &PeerView) -> Option<NodeState> {
+fn news(node: &Node, seen: &PeerView, is_answering: bool) -> Option<NodeState> {
     match node.state {
         NodeState::Active => seen.suspected.then_some(NodeState::Failed),
         NodeState::Failed => {
-            let answers = seen.connected && seen.ping_sent == Timestamp(0);
+            // The first probe of a turn is always in flight here, and so is the last one on a slow link.
+            let is_on_time = seen.ping_sent == Timestamp(0) || (is_answering && !seen.suspected);
+            let answers = seen.connected && is_on_time;
             answers.then_some(NodeState::Active)
         }
     }
