@@ -133,7 +133,9 @@ fn stream_of_redis(listener: &TcpListener, is_full: bool, before_stream: impl Fn
             .concat(),
         false => b"+CONTINUE\r\n".to_vec(),
     };
-    link.write_all(&[b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n", &answer[..]].concat()).expect("the replica reads");
+    let nodes = if servers[0].info("cluster_enabled") == "1" { "-ERR no cluster\r\n" } else { "" };
+    link.write_all(&[format!("+PONG\r\n{nodes}+OK\r\n+OK\r\n+OK\r\n").as_bytes(), &answer[..]].concat())
+        .expect("the replica reads");
     before_stream();
     let mut stream = Vec::new();
     for command in EMPTY_AND_SET.into_iter().chain([&*format!("JSON.ARRAPPEND cart $ {is_full}")]) {

@@ -164,6 +164,33 @@ fn a_shard_keeps_its_keys_when_refusing_and_takes_its_share_of_msetex() {
 
 #[test]
 #[ignore = "needs Redis 8.8 and Valkey 9.1"]
+fn an_import_halts_if_another_shard_of_the_source_has_one_of_its_slots() {
+    for peer in [Peer::Redis8, Peer::Valkey] {
+        let [source, other] = ["0 8191", "8192 16383"].map(|slots| {
+            let server = Server::peer(peer, &["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]);
+            server.ok(&format!("CLUSTER ADDSLOTSRANGE {slots}"));
+            server
+        });
+        source.ok(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
+        source.await_reply("SET b theirs", "OK");
+        for remedy in ["CLUSTER DELSLOTS 8192", "CONFIG SET replica-skip-unsupported yes"] {
+            let node = Server::start(SERVER, &["--cluster-require-full-coverage", "no"]);
+            node.ok("CLUSTER ADDSLOTSRANGE 0 8192");
+            node.ok("SET b mine");
+            let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
+            node.ok(&import);
+            eventually("it halts", || node.find_info("import_halted").as_deref() == Some("1"));
+            assert!(node.info("import_link_error").starts_with("slot 8192 is on another shard"));
+            assert_eq!(node.run("GET b"), "mine");
+            node.ok(remedy);
+            node.ok(&import);
+            node.await_reply("GET b", "theirs");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn every_option_of_the_peers_is_known() {
     let node = Server::standalone(SERVER, &[]);
     for peer in [Peer::Redis8, Peer::Valkey] {

@@ -17,6 +17,7 @@
 mod framing;
 mod handshake;
 mod pulse;
+mod source_slots;
 mod staging;
 mod stream;
 mod transfer;
@@ -135,6 +136,7 @@ impl Ended {
                     Next::Again
                 }
             }
+            Self::OtherHistory | Self::Unwilling(Unwilling::MissingSlot(_)) => Next::Halt,
             Self::Unwilling(_)
             | Self::Resigned(_)
             | Self::NoPlace
@@ -149,7 +151,6 @@ impl Ended {
                 | LoadError::Damaged { .. }
                 | LoadError::Checksum => Next::Again,
             },
-            Self::OtherHistory => Next::Halt,
             Self::Over(Over::Libraries(EditError::Undecided(_)) | Over::Indexes(_)) => Next::Again,
             Self::Over(Over::Stuck(Stuck::Command(_)) | Over::TooLong | Over::Libraries(_)) => Next::Halt,
             Self::Over(Over::Stuck(Stuck::Form(_)) | Over::OtherSlots | Over::Resigned(_)) => Next::Again,
@@ -277,7 +278,7 @@ impl Link {
         match next {
             Next::Order => {}
             Next::Again => tracing::warn!(reason = %ended, "The link to the primary is down; reconnecting"),
-            Next::Halt if matches!(ended, Ended::OtherHistory) => {
+            Next::Halt if matches!(ended, Ended::OtherHistory | Ended::Unwilling(_)) => {
                 tracing::error!(reason = %ended, "The import stopped")
             }
             Next::Halt => {
@@ -407,6 +408,11 @@ fn introduce(
         position: place.map(|place| place.position.clone()),
         failover,
         follows_clock: !node.in_cluster(),
+        slots: if node.in_cluster() && !replication.skip_unsupported {
+            slots_of(&node.engine)
+        } else {
+            Vec::new()
+        },
     };
     let patience = Duration::from_secs(replication.timeout);
     let (mut handshake, first) = Handshake::begin(&introduction);

@@ -80,6 +80,7 @@ fn streams_go_on_and_their_indexes_are_named() {
             match line.unwrap().as_str() {
                 "PING" => link.write_all(b"+PONG\r\n").unwrap(),
                 "REPLCONF" => link.write_all(b"+OK\r\n").unwrap(),
+                "NODES" => link.write_all(b"-ERR This instance has cluster support disabled\r\n").unwrap(),
                 "PSYNC" => break,
                 _ => {}
             }

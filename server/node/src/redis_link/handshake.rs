@@ -13,6 +13,10 @@
 
 use std::collections::VecDeque;
 
+use nuthatch_proto::resp::number::parse_integer;
+use nuthatch_proto::slot::Slot;
+
+use super::source_slots::SourceSlots;
 use crate::effects::feed::time;
 use crate::transport::outgoing;
 
@@ -51,6 +55,8 @@ pub(super) struct Introduction {
     pub(super) failover: Option<String>,
     /// Whether we take the primary's clock. A cluster node that imports keeps its shard's.
     pub(super) follows_clock: bool,
+    /// Slots, ascending, that no other shard of the primary's cluster may own. If there are any, the handshake asks for `CLUSTER NODES`.
+    pub(super) slots: Vec<Slot>,
 }
 
 /// What a line of the primary's means.
@@ -78,6 +84,12 @@ pub(super) enum Unwilling {
     /// It does not send its data now.
     #[error("the primary refused to sync: {0}")]
     Psync(String),
+    /// The import would leave out the keys of this slot.
+    #[error(
+        "slot {0} is on another shard of the source's cluster, so its keys would be left out; give this shard the source's slots, or \
+         use nuthatch backup and restore"
+    )]
+    MissingSlot(Slot),
     /// It is no Redis.
     #[error("unexpected reply to {to} from the primary: {line}")]
     Nonsense {
@@ -93,6 +105,9 @@ pub(super) enum Unwilling {
 enum Stage {
     Ping,
     Auth,
+    ClusterNodes,
+    /// Within the reply to `CLUSTER NODES`, with the bytes that remain.
+    NodeLines(usize),
     ReplConf,
     Psync,
 }
@@ -102,6 +117,7 @@ impl Stage {
         match self {
             Self::Ping => "PING",
             Self::Auth => "AUTH",
+            Self::ClusterNodes | Self::NodeLines(_) => "CLUSTER NODES",
             Self::ReplConf => "REPLCONF",
             Self::Psync => "PSYNC",
         }
@@ -114,6 +130,7 @@ pub(super) struct Handshake {
     stage: Stage,
     /// What is to be said after that.
     rest: VecDeque<(Stage, Vec<u8>)>,
+    slots: SourceSlots,
 }
 
 impl Handshake {
@@ -125,6 +142,9 @@ impl Handshake {
             rest.push_back((Stage::Auth, outgoing::login(user, password.as_bytes())));
         }
         let mut say = |stage: Stage, words: &[&str]| rest.push_back((stage, outgoing::request(words)));
+        if !introduction.slots.is_empty() {
+            say(Stage::ClusterNodes, &["CLUSTER", "NODES"]);
+        }
         say(Stage::ReplConf, &["REPLCONF", "listening-port", &introduction.port.to_string()]);
         if let Some(address) = &introduction.address {
             say(Stage::ReplConf, &["REPLCONF", "ip-address", address]);
@@ -139,11 +159,15 @@ impl Handshake {
             Some(replid) => say(Stage::Psync, &["PSYNC", replid, &offset, "FAILOVER"]),
             None => say(Stage::Psync, &["PSYNC", position.map_or("?", |at| &at.replid), &offset]),
         }
-        (Self { stage: Stage::Ping, rest }, outgoing::request(&["PING"]))
+        let slots = SourceSlots::new(introduction.slots.clone());
+        (Self { stage: Stage::Ping, rest, slots }, outgoing::request(&["PING"]))
     }
 
     /// Takes the primary's next line, without its end.
     pub(super) fn hear(&mut self, line: &[u8]) -> Result<Heard, Unwilling> {
+        if let Stage::NodeLines(remaining) = self.stage {
+            return self.read_node(line, remaining);
+        }
         // While it prepares its answer it sends empty lines.
         let Some(&kind) = line.first() else { return Ok(Heard::Nothing) };
         match (self.stage, kind) {
@@ -154,7 +178,29 @@ impl Handshake {
             (Stage::Auth, b'-') => Err(Unwilling::Auth(printable(line))),
             // It is older than what we told it of.
             (Stage::ReplConf, b'-') => Ok(self.go_on()),
-            (Stage::Ping | Stage::Auth | Stage::ReplConf, _) => Err(self.nonsense(line)),
+            // The source is standalone, or the user lacks the permission.
+            (Stage::ClusterNodes, b'-') => Ok(self.go_on()),
+            (Stage::ClusterNodes, b'$') => {
+                let len = parse_integer(&line[1..]).and_then(|len| usize::try_from(len).ok());
+                self.stage = Stage::NodeLines(len.ok_or_else(|| self.nonsense(line))?);
+                Ok(Heard::Nothing)
+            }
+            (Stage::Ping | Stage::Auth | Stage::ClusterNodes | Stage::NodeLines(_) | Stage::ReplConf, _) => {
+                Err(self.nonsense(line))
+            }
+        }
+    }
+
+    fn read_node(&mut self, line: &[u8], remaining: usize) -> Result<Heard, Unwilling> {
+        self.slots.read(line);
+        // After the last node's line feed, the bulk string's own CRLF reads as an empty line.
+        if !line.is_empty() && line.len() < remaining {
+            self.stage = Stage::NodeLines(remaining - line.len() - 1);
+            return Ok(Heard::Nothing);
+        }
+        match self.slots.missing() {
+            Some(slot) => Err(Unwilling::MissingSlot(slot)),
+            None => Ok(self.go_on()),
         }
     }
 
@@ -257,6 +303,7 @@ mod tests {
     fn it_logs_in_and_goes_on_where_it_was() {
         let introduction = Introduction {
             follows_clock: false,
+            slots: Vec::new(),
             failover: None,
             user: Some("u".to_owned()),
             password: Some("secret".to_owned()),
@@ -324,10 +371,11 @@ mod tests {
         #[test]
         fn no_line_causes_a_panic_and_errors_stay_short(
             lines in prop::collection::vec(
-                prop_oneof!["[+-][A-Z ?0-9]{0,60}", "\\PC{0,400}"], 0..12
+                prop_oneof!["[+-][A-Z ?0-9]{0,60}", "\\$-?[0-9]{1,4}", "\\PC{0,400}"], 0..12
             )
         ) {
-            let (mut handshake, _) = Handshake::begin(&Introduction::default());
+            let introduction = Introduction { slots: Slot::all().take(9).collect(), ..Introduction::default() };
+            let (mut handshake, _) = Handshake::begin(&introduction);
             for line in lines {
                 if let Err(error) = handshake.hear(line.as_bytes()) {
                     prop_assert!(error.to_string().len() < ECHO_MAX + 100);

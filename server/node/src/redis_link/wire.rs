@@ -22,8 +22,8 @@ use crate::transport::outgoing::Connection;
 /// How many bytes are read at once.
 const READ_AT_ONCE: usize = 64 * 1024;
 
-/// The longest line of a handshake.
-const LINE_MAX: usize = 16 * 1024;
+/// The longest line of a handshake. A node of `CLUSTER NODES` with scattered slots takes up to 60 kB.
+const LINE_MAX: usize = 128 * 1024;
 
 /// Why a connection is over.
 #[derive(Debug, thiserror::Error)]
