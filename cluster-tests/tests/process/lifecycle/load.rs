@@ -17,10 +17,10 @@ use nuthatch_harness::{eventually, first_error, wait_for};
 use nuthatch_proto::resp::Frame;
 use parking_lot::Mutex;
 
-use self::client::{Client, Port};
+use self::client::{CLOSED, Client, Port};
 pub(super) use self::client::{Directory, Endpoint};
 pub(super) use self::history::{Allowance, Disruption};
-use self::history::{History, Item, Outcome, Sink};
+use self::history::{History, Item, Outcome, SUBSCRIBER_CLOSED, Sink};
 pub(super) use self::memcached::MemcachedLoad;
 pub(super) use self::search::SearchLoad;
 use super::deployment::Deployment;
@@ -147,8 +147,10 @@ impl Load {
                 history.check(&items(&stored[0]), &items(&stored[1]), allowance, is_proxied)
             });
             for (entry, error) in &group.history.lock().errors {
-                let is_spared =
-                    group.port == Port::Proxy && allowance.only_entry.is_some_and(|only| only != *entry);
+                let has_missed = allowance.disconnects_subscribers && error == SUBSCRIBER_CLOSED;
+                let is_spared = group.port == Port::Proxy
+                    && !has_missed
+                    && allowance.only_entry.is_some_and(|only| only != *entry);
                 assert!(
                     allowance.permits(error, is_proxied) && !is_spared,
                     "{} {error} at node {entry}",
@@ -296,6 +298,7 @@ impl Group {
             if let Some(error) = reply.as_error() {
                 history.unanswered_pops +=
                     usize::from(sink == Sink::Queue && Outcome::of(Some(error)) == Outcome::Unknown);
+                let error = if sink == Sink::Channel && error == CLOSED { SUBSCRIBER_CLOSED } else { error };
                 history.errors.insert((client.entry, error.to_owned()));
             } else if sink == Sink::Channel && is_new {
                 // A message can reach the next node after the subscriber has.

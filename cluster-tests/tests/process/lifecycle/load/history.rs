@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use super::client::CLOSED;
 
+pub(super) const SUBSCRIBER_CLOSED: &str = "CLOSED while subscribed";
+
 /// The worst that a step does to a node. Each level allows what the lower ones do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disruption {

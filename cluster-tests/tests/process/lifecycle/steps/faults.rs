@@ -157,7 +157,11 @@ pub(super) fn run_neighbour(run: &mut Run<'_>) {
 
 pub(super) fn pause(run: &mut Run<'_>) {
     let index = run.rng.below(run.deployment.nodes.len());
+    let dropped = run.server(index).number("pubsub_cluster_dropped");
     run.pause_node(index);
+    run.deployment.settle();
+    // A delivery that was in flight can time out during the pause.
+    run.allowance.disconnects_subscribers = run.server(index).number("pubsub_cluster_dropped") > dropped;
 }
 
 /// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay.
