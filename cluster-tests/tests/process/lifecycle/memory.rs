@@ -12,7 +12,7 @@ use nuthatch_harness::{Server, eventually, wait_for};
 use super::deployment::{Deployment, configure};
 use super::model::TAGS;
 use super::pick;
-use super::plan::Feature::{Compressed, Full, Large, Limited, Quotas};
+use super::plan::Feature::{Compressed, Full, Large, Limited, Quotas, Sharded};
 use super::plan::Features;
 use super::workload::{Form, padded};
 use crate::compression::hex;
@@ -37,7 +37,7 @@ pub(super) fn process_limit(deployment: &Deployment, shards: usize) -> usize {
 pub(super) fn with_higher_limit<T>(servers: &[&Server], work: impl FnOnce() -> T) -> T {
     let mut limits = Vec::new();
     for &server in servers {
-        if let Some(limit) = server.find_info("memory_limit") {
+        if let Some(limit) = server.find_info("memory_limit").filter(|limit| limit != "0") {
             check_peak(server);
             configure(server, &[("memory-limit", (2 * server.number("memory_limit")).to_string())]);
             limits.push((server, limit));
@@ -113,6 +113,18 @@ fn hash_write(field: usize, rng: &mut Rng) -> String {
     format!("HSET {{{}}}large {field} {}", TAGS[0], padded(rng.next_u64(), 1000))
 }
 
+/// The writers' few slots would come to hold most of a small cache, and then fit in no other shard.
+fn trim_slots(deployment: &Deployment) {
+    const KEPT: usize = 16;
+    for tag in TAGS {
+        let mut client = deployment.owner(tag).server.connect();
+        client.talk(&[("SELECT 2", "+OK")]);
+        let reply = client.ask(&format!("KEYS {{{tag}}}cached:*")).expect("it answers");
+        let keys = reply.as_elements().expect("a list of keys").iter().filter_map(|key| key.as_text());
+        Form::Plain.run(&mut client, &Vec::from_iter(keys.skip(KEPT).map(|key| format!("DEL {key}"))));
+    }
+}
+
 /// Makes sure that the limits are reached, the hash is large, and values are compressed.
 pub(super) fn fill(deployment: &Deployment, seed: u64) {
     let rng = &mut Rng::new(seed);
@@ -125,9 +137,12 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
         let mut client = owner.connect();
         client.talk(&[("SELECT 3", "+OK")]);
         let push = format!("RPUSH {{{}}}queue {}", TAGS[0], padded(0, 8000));
-        // The client may move, and each of the two other IO threads may count one push late.
-        let refusal = (0..12).map(|_| client.say(&push)).find(|reply| !reply.starts_with(':'));
+        // Each other thread that has written may count one push late: two IO threads, three workers and replication's two.
+        let refusal = (0..10 + 7).map(|_| client.say(&push)).find(|reply| !reply.starts_with(':'));
         assert!(refusal.as_ref().is_some_and(|reply| reply.starts_with("-OOM")), "at the limit: {refusal:?}");
+    }
+    if deployment.has(Full) && deployment.has(Sharded) && !deployment.has(Limited) {
+        trim_slots(deployment);
     }
     if deployment.has(Full) || deployment.has(Quotas) {
         let mut client = if deployment.is_cluster() { owner.connect_proxy() } else { owner.connect() };

@@ -109,6 +109,8 @@ impl<'a> Run<'a> {
         self.allowance.closes_if_uncertain = is_current && self.deployment.has(Feature::Closes);
         let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
+        // `proxy-uncertain` applies only to the proxy port.
+        self.allowance.closes_if_uncertain = false;
         if let Some(memcached) = memcached {
             memcached.finish(&self.deployment, &self.allowance);
         }

@@ -5,6 +5,7 @@ use nuthatch_harness::eventually;
 use super::{Run, Saves, Tls};
 use crate::lifecycle::memory;
 use crate::lifecycle::model::Type;
+use crate::lifecycle::plan::Feature::Limited;
 use crate::lifecycle::workload::Form;
 
 /// Options that must not affect the data.
@@ -57,7 +58,10 @@ pub(super) fn change_eviction(run: &mut Run<'_>) {
     let policy = memory::draw_policy(&run.deployment, &mut run.rng);
     run.note(format!("{policy:?}"));
     run.deployment.configure(&memory::NO_LIMITS);
-    run.deployment.configure(&[("database-maxmemory-policy", "")]);
+    // `memory-limit` stays, so a cache that has reached it would refuse writes without a policy.
+    if !run.deployment.has(Limited) {
+        run.deployment.configure(&[("database-maxmemory-policy", "")]);
+    }
     run.write_keys(5);
     run.deployment.configure(&policy);
     run.deployment.configure(&memory::limits(&run.deployment, 1));

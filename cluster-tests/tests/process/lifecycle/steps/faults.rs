@@ -20,6 +20,13 @@ impl Run<'_> {
         self.failed_primary = fails_over.then(|| nodes[0]);
     }
 
+    /// A delivery that is in flight can time out while its sender is paused.
+    fn allow_missed_messages(&mut self, paused: usize, dropped_before: u64) {
+        self.deployment.settle();
+        self.allowance.disconnects_subscribers =
+            self.server(paused).number("pubsub_cluster_dropped") > dropped_before;
+    }
+
     /// Stops a process until its shard has gone on without it.
     fn pause_node(&mut self, index: usize) {
         let count = self.deployment.nodes.len();
@@ -109,6 +116,7 @@ pub(super) fn lose_primary(run: &mut Run<'_>) {
     let primary = members[0];
     let fault = run.choose(&["pause", "kill", "quick restart"]);
     run.note(format!("node {primary}"));
+    let dropped = run.server(primary).number("pubsub_cluster_dropped");
     run.allow_crash(&[primary]);
     match fault {
         "pause" => run.server(primary).signal("STOP"),
@@ -120,6 +128,7 @@ pub(super) fn lose_primary(run: &mut Run<'_>) {
     });
     if fault == "pause" {
         run.server(primary).signal("CONT");
+        run.allow_missed_messages(primary, dropped);
     } else {
         run.deployment.start_again(primary);
     }
@@ -159,9 +168,7 @@ pub(super) fn pause(run: &mut Run<'_>) {
     let index = run.rng.below(run.deployment.nodes.len());
     let dropped = run.server(index).number("pubsub_cluster_dropped");
     run.pause_node(index);
-    run.deployment.settle();
-    // A delivery that was in flight can time out during the pause.
-    run.allowance.disconnects_subscribers = run.server(index).number("pubsub_cluster_dropped") > dropped;
+    run.allow_missed_messages(index, dropped);
 }
 
 /// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay.

@@ -81,8 +81,10 @@ pub(super) fn restore(run: &mut Run<'_>) {
     // A restore fails if the target evicts.
     run.deployment.configure(&memory::NO_LIMITS);
     let address = run.deployment.primary(0).server.address();
+    // The standby may be down.
+    let running = Vec::from_iter(run.all_servers().filter(|server| server.try_command(&["PING"]).is_ok()));
     let (now, ()) = Interval::of(|| {
-        memory::with_higher_limit(&Vec::from_iter(run.all_servers()), || {
+        memory::with_higher_limit(&running, || {
             run.deployment.tool(&format!("restore {address} {} --flush", directory.path().display()))
         })
     });
