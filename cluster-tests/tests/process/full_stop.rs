@@ -5,7 +5,7 @@ use std::thread;
 
 use nuthatch_harness::{Connection, Server, eventually};
 
-use crate::{SERVER, blank, form, shard, single_layout};
+use crate::{SERVER, await_everywhere, blank, form, shard, single_layout};
 
 const LOG: &[&str] = &["--appendonly", "yes"];
 const SNAPSHOTS: &[&str] = &["--save", "3600 1"];
@@ -15,7 +15,9 @@ const RUNNING: &str = "another member was not told to stop";
 const UNKNOWN: &str = "too many members are missing";
 
 fn options(more: &[&'static str]) -> Vec<&'static str> {
-    let common = "--cluster-shutdown-wait 3600 --cluster-node-timeout 1000 --cluster-durability insync";
+    // A failover on a busy machine would make another node the last copy.
+    let common = "--cluster-shutdown-wait 3600 --cluster-node-timeout 1000 --cluster-durability insync \
+                  --cluster-failover-timeout 3000";
     common.split(' ').chain(more.iter().copied()).collect()
 }
 
@@ -194,6 +196,27 @@ fn a_copy_that_is_only_in_memory_waits_for_crashed_members() {
     primary.signal("TERM");
     await_log(&primary, UNKNOWN);
     voter.restart();
+    replica.restart();
+    await_exit(&mut primary);
+    replica.await_reply("GET key", "last");
+}
+
+#[test]
+fn the_last_copy_still_waits_after_a_pause_has_marked_it_as_failed() {
+    let nodes = shard::<5>(&options(&[]));
+    await_everywhere(&nodes, "cluster_metadata_voters", "5");
+    let [mut primary, mut replica, voter, _fourth, _fifth] = nodes;
+    let id = primary.id();
+    let has_failed =
+        || voter.run("CLUSTER NODES").lines().any(|line| line.starts_with(&id) && line.contains(",fail "));
+    replica.kill();
+    write_alone(&primary);
+    primary.signal("TERM");
+    await_log(&primary, RUNNING);
+    primary.signal("STOP");
+    eventually("it is marked as failed", has_failed);
+    primary.signal("CONT");
+    eventually("the mark is cleared", || !has_failed());
     replica.restart();
     await_exit(&mut primary);
     replica.await_reply("GET key", "last");

@@ -16,7 +16,8 @@ pub fn reason_to_stay_without(topology: &Topology, id: NodeId, exiting: &[NodeId
     // A silent node leaves its in-sync set long before it is declared failed.
     let is_up = |node: &&Node| {
         let grant = Grant { node: node.id, incarnation: node.incarnation };
-        topology.is_running(grant)
+        // This node runs, even if it is still marked as failed after a pause.
+        (node.id == id || topology.is_running(grant))
             && (node.witness || topology.shard_of(node.id).is_some_and(|shard| shard.is_in_sync(grant)))
     };
     let (me, shard) = (topology.node(id).filter(is_up)?, topology.shard_of(id)?);
@@ -108,6 +109,16 @@ mod tests {
         let degraded =
             apply(whole, &[TopologyChange::SetState { node, incarnation, state: NodeState::Failed }]);
         assert_eq!(stays(&degraded), [true, false, false, false]);
+    }
+
+    #[test]
+    fn the_last_copy_stays_while_it_is_marked_as_failed() {
+        let whole = cluster("ab ab a");
+        let failures = [10, 11].map(node_id).map(|node| {
+            let incarnation = whole.node(node).unwrap().incarnation;
+            TopologyChange::SetState { node, incarnation, state: NodeState::Failed }
+        });
+        assert!(reason_to_stay(&apply(whole, &failures), node_id(10)).is_some());
     }
 
     #[test]
