@@ -231,7 +231,9 @@ impl Host for Entry {
             Event::MessagesBegin(epoch) => client.inbox().attach(epoch.0),
             Event::MessagesComplete(epoch) => client.inbox().complete(epoch.0),
             Event::MessagesEnd => {
-                if !client.inbox().detach(clock::now(), |message| client.push_array(message)) {
+                if !client.inbox().detach(clock::now(), |message| client.push_array(message))
+                    && !client.is_killed()
+                {
                     // Only this tells the subscriber that it has missed a message.
                     client.disconnect(Limit::OutputBuffer);
                 }
