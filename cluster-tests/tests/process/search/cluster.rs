@@ -188,3 +188,14 @@ fn the_single_layout_is_one_server_with_databases_and_transactions() {
         check(&mut target.connect(), &[("SELECT 1", "OK"), found]);
     }
 }
+
+#[test]
+fn a_removed_node_does_not_tell_a_query_that_the_index_is_gone() {
+    let nodes = start(Shape::Sharded { shards: 1, replicas: 2 }, &[]);
+    let mut client = nodes[2].connect();
+    check(&mut nodes[0].connect(), &[(CREATE, "OK"), ("FT.SEARCH other *", "-Unknown index name")]);
+    check(&mut client, &[("FT.SEARCH i *", "[0]")]);
+    succeed(&format!("remove {} {}", nodes[0].address(), nodes[2].address()));
+    eventually("it forgets the index", || ask(&mut client, "FT._LIST") == "[]");
+    check(&mut client, &[("FT.SEARCH i *", "-CLUSTERDOWN"), ("FT.AGGREGATE i *", "-CLUSTERDOWN")]);
+}

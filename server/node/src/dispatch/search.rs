@@ -183,7 +183,14 @@ fn begin(
         return Ok(None);
     }
     let sender = if let Mode::AtOnce(sender, _) = mode { sender } else { Sender::Client };
-    let task = search::prepare(node, session, spec, args, sender).map_err(Stop::Fail)?;
+    let task = search::prepare(node, session, spec, args, sender).map_err(|error| {
+        // A removed node has forgotten the indexes. Its clients must turn to another node, not create them again.
+        let has_no_slots = node.cluster.as_ref().is_some_and(|cluster| cluster.topology().assigned() == 0);
+        if has_no_slots && matches!(spec.name, "ft.search" | "ft.aggregate") {
+            return Stop::Fail(route::error_text(node, session, &Redirect::ClusterDown));
+        }
+        Stop::Fail(error)
+    })?;
     search.timeout = search.timeout.min(search::timeout(node, &task));
     let may_forward =
         node.in_cluster() && session.client.forwarded.is_none() && matches!(mode, Mode::InSteps);
