@@ -117,10 +117,8 @@ fn the_single_layout_serves_the_printed_addresses_and_the_tools_show_them() {
             && nodes.any(|node| node["proxy_port"] == proxy && node["sentinel_port"] == sentinel)
     });
     for line in ["add-node", "--layout single --primaries 2"] {
-        assert!(
-            nuthatch(&format!("dev {line} --port {}", cluster.port)).1.contains("has one shard"),
-            "{line}"
-        );
+        let (_, refusal) = nuthatch(&format!("dev {line} --port {}", cluster.port));
+        assert!(refusal.contains("has one shard"), "{line}: {refusal}");
     }
 
     cluster.restart(&["--layout", "single"]);

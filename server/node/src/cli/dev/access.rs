@@ -1,6 +1,7 @@
 //! How the nodes of a local cluster are reached: their ports, their password, and with `--tls` their certificates.
 
 use std::collections::HashMap;
+use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,7 +87,11 @@ impl Access {
 
     fn ports(&self, port: u16) -> [u16; 4] {
         *self.ports.lock().entry(port).or_insert_with(|| {
-            PORT_OFFSETS.map(|offset| free_port(port.checked_add_signed(offset).unwrap_or(0)))
+            // All four stay bound until the last is chosen, or the system could hand out one twice.
+            let listeners = PORT_OFFSETS.map(|offset| listen(port.checked_add_signed(offset).unwrap_or(0)));
+            listeners.map(|listener| {
+                listener.and_then(|bound| bound.local_addr()).map_or(0, |address| address.port())
+            })
         })
     }
 
@@ -128,7 +133,7 @@ impl Access {
 }
 
 /// A taken port is replaced by any free one: the cluster should start even so.
-fn free_port(wanted: u16) -> u16 {
-    let free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).and_then(|socket| socket.local_addr());
-    free(wanted).or_else(|_| free(0)).map_or(0, |address| address.port())
+fn listen(wanted: u16) -> io::Result<TcpListener> {
+    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    bind(wanted).or_else(|_| bind(0))
 }
