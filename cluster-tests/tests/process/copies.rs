@@ -3,7 +3,7 @@
 use nuthatch_harness::{Server, eventually};
 use nuthatch_proto::resp::Frame;
 
-use crate::{blank, join, shard};
+use crate::{await_everywhere, blank, join, shard};
 
 // A machine that runs many tests at once may pause a process for longer than a lease lasts.
 const OPTIONS: &[&str] = &["--enable-debug-command", "yes", "--cluster-writes-when-cut-off", "yes"];
@@ -267,17 +267,41 @@ fn with_a_witness_one_copy_goes_on_and_one_that_hears_nobody_falls_silent() {
     eventually("the copy does not answer", || reads(&nodes[0]).starts_with('-'));
 }
 
-/// Only five nodes vote. The sixth knows of no leader, and may follow the very node that is gone.
+/// Waits until five of the six nodes vote, and returns the index of the other.
+fn await_watcher(nodes: &[Server; 6]) -> usize {
+    await_everywhere(nodes, "cluster_metadata_voters", "5");
+    let is_watcher = |node: &Server| {
+        node.log()
+            .lines()
+            .rfind(|line| line.contains("Raft role changed"))
+            .is_some_and(|line| line.ends_with("watcher"))
+    };
+    let mut watchers = Vec::new();
+    eventually("one node is a watcher", || {
+        watchers = (0..6).filter(|&index| is_watcher(&nodes[index])).collect();
+        watchers.len() == 1
+    });
+    watchers[0]
+}
+
+#[test]
+fn a_node_outside_the_metadata_group_names_the_leader_while_there_is_one() {
+    let mut nodes = join(blank::<6>(OPTIONS));
+    let watcher = await_watcher(&nodes);
+    nodes.swap(0, watcher);
+    let leader = |node: &Server| node.cluster_info("cluster_metadata_leader");
+    eventually("it names the leader", || {
+        !leader(&nodes[0]).is_empty() && leader(&nodes[0]) == leader(&nodes[1])
+    });
+    nodes[1..4].iter_mut().for_each(Server::kill);
+    eventually("it names none", || leader(&nodes[0]).is_empty());
+}
+
+/// Only five nodes vote. The sixth may follow the very node that is gone.
 #[test]
 fn a_replica_outside_the_metadata_group_takes_over() {
     let mut nodes = join(blank::<6>(OPTIONS));
-    let mut outside = Vec::new();
-    eventually("all but one hear a leader", || {
-        let info = |number: &usize| nodes[*number].run("CLUSTER INFO");
-        outside = (0..6).filter(|number| info(number).contains("cluster_metadata_leader:\r\n")).collect();
-        outside.len() == 1 && (0..6).all(|number| info(&number).contains("cluster_metadata_voters:5"))
-    });
-    let replica = outside[0];
+    let replica = await_watcher(&nodes);
     nodes[replica].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     nodes[1].await_in_sync(&nodes[replica]);
     assert_eq!(nodes[0].converse(&["SET k acknowledged", "WAIT 1 20000"]), ["+OK", ":1"]);

@@ -89,9 +89,12 @@ impl MetadataHandle {
             }
         }
         let contact = shared.raft.contact(view);
-        let leader = match shared.is_proxy_only {
-            true => shared.raft.presumed_leader(view).filter(|_| contact == MetadataContact::Valid),
-            false => view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)),
+        // A node outside the Raft group learns the leader only from the voter that it follows.
+        let reported = shared.raft.presumed_leader(view).filter(|_| contact == MetadataContact::Valid);
+        let leader = if shared.is_proxy_only {
+            reported
+        } else {
+            view.leader.and_then(|leader| view.topology.node_by_raft_id(leader)).or(reported)
         };
         LocalView {
             leader: leader.map(|node| node.id),
