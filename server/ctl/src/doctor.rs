@@ -237,6 +237,8 @@ mod tests {
             ("memory_state:exhausted", "memory-exhausted"),
             ("mem_data:80\nmem_data_limit:85\nmaxmemory_policy:noeviction", "memory-full"),
             ("node_draining:1", "drained"),
+            ("import_link_error:NOAUTH", "import-link-down"),
+            ("import_link_error:x\nimport_halted:1", "import-halted"),
             ("standby_role:fenced", "standby-fenced"),
             ("standby_role:demoting", "standby-demoting"),
             ("standby_lost_slots:3\nstandby_links_down:0", "standby-lost-slots"),

@@ -65,6 +65,17 @@ pub(super) const CLUSTER: &[Check<Cluster>] = &[
         },
     ),
     check(
+        "import-link-down",
+        Warning,
+        "An import cannot reach its source or log in there, and its shard takes no writes meanwhile.",
+        "Read import_link_error in INFO replication at the shard's primary.",
+        |cluster| {
+            cluster.nodes().any(|node| {
+                node.info.get("import_link_error").is_some() && !node.info.is("import_halted", "1")
+            })
+        },
+    ),
+    check(
         "few-voters",
         Warning,
         "There are fewer than 3 voters, so losing one node can stop all failovers.",
