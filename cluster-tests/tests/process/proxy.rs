@@ -13,6 +13,7 @@ mod links;
 mod maintenance;
 mod messages;
 mod moving;
+mod network;
 mod outages;
 mod receipts;
 mod resharding;

@@ -3,6 +3,7 @@
 use nuthatch_harness::{Cluster, Shape, eventually};
 
 use super::entry::{listed, lone_primary, sidecar, subscribe};
+use super::network::{Network, Traffic};
 use super::{next, run, run_all};
 use crate::SERVER;
 
@@ -63,6 +64,23 @@ fn a_subscriber_is_disconnected_if_a_new_primary_has_not_waited_for_it() {
     nodes[primary].kill();
     run_all(&mut nodes[nodes.owner(0)].connect_proxy(), "SET a 1");
     entry.signal("CONT");
+    subscriber.expect_closed();
+}
+
+#[test]
+fn a_subscriber_is_disconnected_if_it_was_cut_off_from_a_new_primary() {
+    let mut network = Network::start(Shape::Single(3), &NEVER_FORGOTTEN);
+    let entry = sidecar(&network.nodes, &[]);
+    let mut subscriber = entry.connect_proxy();
+    run_all(&mut subscriber, "SUBSCRIBE __keyspace@0__:a");
+    for replica in [1, 2] {
+        network.hold(replica, Traffic::Subscriptions);
+    }
+    network.kill(0);
+    let primary = network.nodes.owner(0);
+    run_all(&mut network.nodes[primary].connect_proxy(), "SET a 1");
+    network.await_held(primary);
+    network.valves[primary].held.send_replace(None);
     subscriber.expect_closed();
 }
 

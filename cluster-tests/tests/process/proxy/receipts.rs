@@ -1,12 +1,10 @@
 //! What becomes of `insync` requests that are in flight when their primary fails. Clients use the proxy port of node 1.
 
-mod network;
-
 use std::sync::atomic::Ordering;
 
 use nuthatch_harness::{Connection, Shape};
 
-use self::network::{Network, Traffic};
+use super::network::{Network, Traffic};
 use super::{await_blocked, next, run, run_all};
 
 /// Node 2 is the replica of node 0. Node 1 has the other shard.

@@ -1,6 +1,6 @@
 //! Moves a client's subscriptions and watched keys to a new primary of the single layout.
 //!
-//! That primary holds writes meanwhile, so the client misses nothing.
+//! That primary holds writes meanwhile, so the client misses nothing. A subscriber that arrives after the hold is disconnected.
 
 use nuthatch_proto::ids::{Epoch, NodeId};
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -8,10 +8,12 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use super::channel::Outcome;
 use super::channels::Watch;
 use super::exchange::RETRY_DELAY;
-use super::{Channels, Event, Halt, Host, Routes};
+use super::{Attached, Channels, Event, Halt, Host, Routes};
 use crate::forwarding::control::Control;
+use crate::forwarding::receipts::ShardEpoch;
 use crate::forwarding::replies::{elements, string};
 use crate::replication::timing::Time;
+use crate::topology::ClusterVersion;
 
 pub(super) struct Move {
     primary: NodeId,
@@ -30,12 +32,12 @@ enum Stage {
         old: Epoch,
     },
     Detached,
-    /// The new primary confirms the subscriptions.
-    Subscribing {
+    /// The new primary says whether it still held writes when the subscriptions arrived.
+    Confirming {
         index: usize,
     },
-    /// This node was paused, so the new primary says whether it has waited.
-    Confirming {
+    /// It confirms the subscriptions.
+    Subscribing {
         index: usize,
     },
     Watching {
@@ -84,6 +86,23 @@ impl Move {
         Some(Box::new(Self { primary, epoch, watch: None, stage }))
     }
 
+    /// Whether a subscriber can have missed messages unless the new primary still holds writes.
+    fn needs_hold<H: Host>(&self, channels: &Channels<H>, routes: &Routes) -> Result<bool, Halt> {
+        let Some((old, Attached::Subscriptions)) = channels.attachment else { return Ok(false) };
+        if !channels.profile.is_subscribed || routes.topology.version() < ClusterVersion::V6 {
+            return Ok(false);
+        }
+        let was_paused = channels.paused_in.is_some();
+        let is_planned = routes
+            .epoch_of(self.primary)
+            .is_some_and(|shard| routes.is_lossless_since(&ShardEpoch { epoch: old, ..shard }));
+        // A primary in between may have taken writes. Only planned failovers follow each other faster than a running node moves.
+        if self.epoch.0 > old.0 + 1 && (was_paused || !is_planned) {
+            return Err(Halt::Disconnect);
+        }
+        Ok(was_paused || self.epoch != old)
+    }
+
     /// Ends when the state has moved or the new primary has failed. The next attempt repeats a move that failed.
     pub(super) fn step<H: Host>(&mut self, channels: &mut Channels<H>, routes: &Routes) -> Result<(), Halt> {
         loop {
@@ -102,8 +121,19 @@ impl Move {
                 }
                 Stage::Detached => {
                     channels.refresh(routes);
+                    let needs_hold = self.needs_hold(channels, routes)?;
                     let index = channels.to(routes, self.primary);
+                    // Right behind the subscriptions, so that the client gets no message from after a gap.
+                    if needs_hold {
+                        channels.open[index].send(&Control::Holds(self.epoch).encode(), 1);
+                    }
                     channels.open[index].send(&Control::Check(None).encode(), 1);
+                    if needs_hold { Stage::Confirming { index } } else { Stage::Subscribing { index } }
+                }
+                Stage::Confirming { index } => {
+                    if channels.receive(index)? == Outcome::NotRun && !channels.open[index].has_ended() {
+                        return Err(Halt::Disconnect);
+                    }
                     Stage::Subscribing { index }
                 }
                 Stage::Subscribing { index } => {
@@ -111,18 +141,7 @@ impl Move {
                         channels.refresh(routes);
                         return Ok(());
                     };
-                    match channels.paused_in.take() {
-                        // A primary in between has not waited.
-                        Some(old) if self.epoch.0 > old.0 + 1 => return Err(Halt::Disconnect),
-                        Some(_) => {
-                            channels.open[index].send(&Control::Holds(self.epoch).encode(), 1);
-                            Stage::Confirming { index }
-                        }
-                        None => Stage::subscribed(index, channels.host.now(), routes),
-                    }
-                }
-                Stage::Confirming { index } => {
-                    let Outcome::Answered(_) = channels.receive(index)? else { return Err(Halt::Disconnect) };
+                    channels.paused_in = None;
                     Stage::subscribed(index, channels.host.now(), routes)
                 }
                 Stage::Waiting { index, deadline, until } => {

@@ -15,6 +15,8 @@ pub(super) enum Traffic {
     Requests,
     Replies,
     Replication,
+    /// Forwarded requests, from the first subscription on.
+    Subscriptions,
 }
 
 #[derive(Default)]
@@ -31,6 +33,7 @@ struct Seen {
     replication: AtomicBool,
     session: AtomicBool,
     incr: AtomicBool,
+    subscription: AtomicBool,
 }
 
 struct Direction {
@@ -41,8 +44,13 @@ struct Direction {
 
 impl Shaper for Direction {
     fn inspect(&self, chunk: &[u8]) {
-        let Seen { replication, session, incr } = &*self.seen;
-        for (flag, text) in [(replication, "NUTHATCH COPIES"), (session, "\nsession\r"), (incr, "\nINCR\r")] {
+        let Seen { replication, session, incr, subscription } = &*self.seen;
+        for (flag, text) in [
+            (replication, "NUTHATCH COPIES"),
+            (session, "\nsession\r"),
+            (incr, "\nINCR\r"),
+            (subscription, "\nsubscribe\r"),
+        ] {
             flag.fetch_or(self.is_inbound && String::from_utf8_lossy(chunk).contains(text), SeqCst);
         }
     }
@@ -50,6 +58,7 @@ impl Shaper for Direction {
     async fn hold(&self, len: usize, _: Instant) -> bool {
         let traffic = Some(match self.is_inbound {
             true if self.seen.incr.load(SeqCst) => Traffic::Requests,
+            true if self.seen.subscription.load(SeqCst) => Traffic::Subscriptions,
             false if self.seen.session.load(SeqCst) => Traffic::Replies,
             false if self.seen.replication.load(SeqCst) => Traffic::Replication,
             _ => return true,
