@@ -27,6 +27,23 @@ fn a_lost_shard_fails_its_requests_without_waiting_until_it_is_back() {
 }
 
 #[test]
+fn a_handshake_with_a_failed_primary_is_not_cut_short() {
+    let options = ["--cluster-node-timeout", "3000", "--proxy-timeout", "50000"];
+    let nodes = Cluster::start(SERVER, Shape::Sharded { shards: 3, replicas: 0 }, &options);
+    let entry = &nodes[nodes.owner(0)];
+    // The key `a` is in slot 15495.
+    let primary = &nodes[nodes.owner(15495)];
+    primary.signal("STOP");
+    eventually("it is marked as failed", || entry.run("CLUSTER NODES").contains("master,fail "));
+    let client = &mut entry.connect_proxy();
+    client.send_line("INCR a");
+    eventually("the request is retried", || entry.number("proxy_retries") > 0);
+    assert!(!entry.log().contains("Closing a forwarding link"));
+    primary.signal("CONT");
+    assert_eq!(next(client), "1");
+}
+
+#[test]
 fn commands_without_keys_do_not_end_the_outage_of_a_primary_without_a_lease() {
     let mut nodes = Cluster::start(SERVER, Shape::Single(3), &["--proxy-timeout", "200"]);
     let primary = nodes.owner(0);

@@ -2,7 +2,7 @@
 //!
 //! In a small cluster each thread has its own link to each node. In a larger one, threads share them, so that their number does not grow with cores times nodes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
@@ -51,6 +51,9 @@ const TICKS_UNUSED: u32 = 50;
 
 /// How long a link that could not connect keeps the clients from dialling again.
 const REDIAL_DELAY: Duration = Duration::from_millis(20);
+
+/// The same after a timeout, if the cluster has lost the peer. More TLS handshakes could keep an overloaded node from rejoining.
+const REDIAL_DELAY_WHEN_LOST: Duration = Duration::from_secs(1);
 
 /// For so long after a pause, this node may still be learning what has happened meanwhile.
 const AFTER_PAUSE: Duration = Duration::from_secs(5);
@@ -186,6 +189,7 @@ impl Links {
         let descriptor = self.take_descriptor();
         let clients = &self.thread.node.clients;
         let may_hold = |id, unread| clients.get(id).is_some_and(|client| host::may_hold(&client, unread));
+        let is_open = Cell::new(false);
         let run = async {
             let opened = match descriptor {
                 Some(_) => self.cluster.open_link(link, to).await,
@@ -193,18 +197,22 @@ impl Links {
             };
             match opened {
                 Ok(((reader, writer), first)) => {
+                    is_open.set(true);
                     mux.status.floors.lock().first = Floor::decode(&first.floor);
                     mux.run(reader, writer, |_, _, _| {}, may_hold).await
                 }
                 Err(error) => {
                     sleep(REDIAL_DELAY).await;
+                    if error.kind() == io::ErrorKind::TimedOut && !is_current(&self.cluster.topology(), to) {
+                        self.next_topology(REDIAL_DELAY_WHEN_LOST).await;
+                    }
                     Err(error)
                 }
             }
         };
         tokio::select! {
             ended = run => tracing::debug!(node = %to, ?ended, "A forwarding link has ended"),
-            () = self.supervise(&mux, to, Some(link.thread)) => {}
+            () = self.supervise(&mux, to, Some(link.thread), &is_open) => {}
         }
     }
 
@@ -215,7 +223,7 @@ impl Links {
     }
 
     /// Returns when the link is to end. An outbound one has an index.
-    async fn supervise(&self, mux: &Mux, peer: NodeId, index: Option<u16>) {
+    async fn supervise(&self, mux: &Mux, peer: NodeId, index: Option<u16>, is_open: &Cell<bool>) {
         let is_outbound = index.is_some();
         let mut unused = 0;
         let mut served = None;
@@ -227,8 +235,11 @@ impl Links {
                 seen.elapsed() < SILENCE_MIN && self.thread.routes().has_handed_over(&epoch)
             });
             let (silent, timeout) = (mux.tick(), self.timeout());
+            // Until the primary is replaced, its clients would only dial it again.
+            let is_dialling_primary = !is_open.get() && self.thread.routes().epoch_of(peer).is_some();
             let is_lost = is_outbound
                 && !is_leaving
+                && !is_dialling_primary
                 && silent >= TICKS_WHEN_LOST
                 && !is_current(&self.cluster.topology(), peer);
             let lease = Duration::from_millis(self.cluster.topology().timings().lease_ms);
@@ -270,9 +281,10 @@ impl Links {
             }
         };
         let mux = Mux::default();
+        let is_open = Cell::new(true);
         tokio::select! {
             ended = mux.run(reader, writer, accept, |_, _| false) => tracing::debug!(node = %link.entry, ?ended, "A forwarding link has ended"),
-            () = self.supervise(&mux, link.entry, None) => {}
+            () = self.supervise(&mux, link.entry, None, &is_open) => {}
             () = self.report_floors(&mux) => {}
         }
         self.thread.node.clients.kill_forwarded(link);
