@@ -82,7 +82,11 @@ impl SearchLoad {
         for reply in reader.join().expect("the search client ends normally") {
             let is_allowed = match reply.strip_prefix('-') {
                 Some(UNKNOWN_INDEX) => allowance.loses_writes,
-                Some(error) if error.starts_with("ERR Timeout") => allowance.disruption > Disruption::None,
+                Some(error)
+                    if error.starts_with("ERR Timeout") && allowance.disruption > Disruption::None =>
+                {
+                    true
+                }
                 Some(error) => allowance.permits(error, false),
                 None => reply == complete(index) || allowance.loses_writes,
             };

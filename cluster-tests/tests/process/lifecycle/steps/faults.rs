@@ -171,10 +171,11 @@ pub(super) fn pause(run: &mut Run<'_>) {
     run.allow_missed_messages(index, dropped);
 }
 
-/// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay.
+/// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay, which outlasts `search-timeout`.
 pub(super) fn pause_sidecar(run: &mut Run<'_>) {
     let Some(sidecar) = &run.sidecar else { return run.note("the cluster is too old for one") };
     run.allowance.disconnects_subscribers = true;
+    run.allowance.errors.push("ERR Timeout limit was reached");
     let dropped = || -> u64 {
         run.deployment.nodes.iter().map(|node| node.server.number("pubsub_cluster_dropped")).sum()
     };
