@@ -10,7 +10,7 @@ use std::time::Duration;
 use nuthatch_harness::{Cluster, Kind, Server, Shape, free_port};
 
 use super::debian::Archive;
-use super::programs::{run, run_within};
+use super::programs::{pip, run, run_within};
 use super::{Case, Outcome, Setup, Side, Trouble};
 
 const ARCHIVE: Archive = Archive {
@@ -180,20 +180,19 @@ impl Unit {
 /// The sources of a Python package, with an environment for its tests.
 fn python_source(setup: &Setup, package: &str) -> Result<PathBuf, Trouble> {
     let environment = setup.work.join("memcached-python");
-    let pip = || Command::new(environment.join("bin/pip"));
     let mark = |directory: &Path| {
         fs::write(directory.join("complete"), "").map_err(Trouble::when("marking a fetch"))
     };
     if !environment.join("complete").exists() {
         run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
-        run(pip().args(["install", "-q"]).args(NEEDED))?;
+        run(pip(&environment).args(["install", "-q"]).args(NEEDED))?;
         mark(&environment)?;
     }
     let source = setup.work.join(package);
     if !source.join("complete").exists() {
         let requirement = package.replacen('-', "==", 1);
         let options = ["download", "-q", "--no-binary", "django,pymemcache", "--no-deps", &requirement];
-        run(pip().args(options).current_dir(&setup.work))?;
+        run(pip(&environment).args(options).current_dir(&setup.work))?;
         run(Command::new("tar").args(["-xf", &format!("{package}.tar.gz")]).current_dir(&setup.work))?;
         mark(&source)?;
     }

@@ -4,6 +4,7 @@
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,13 @@ pub fn run(command: &mut Command) -> Result<(), Trouble> {
         return Ok(());
     }
     Err(Trouble(format!("{what}: {}", String::from_utf8_lossy(&output.stderr).trim())))
+}
+
+/// The pip of a virtual environment. Its `bin/pip` holds the path of the clone that made it, which may be gone.
+pub(super) fn pip(environment: &Path) -> Command {
+    let mut command = Command::new(environment.join("bin/python"));
+    command.args(["-m", "pip"]);
+    command
 }
 
 /// Runs a program whose output is wanted and whose success is not; kills it and what it started after `limit`.

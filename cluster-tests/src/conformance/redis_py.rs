@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::programs::{run, run_within};
+use super::programs::{pip, run, run_within};
 use super::servers::{Cluster, NODES, Reference};
 use super::{Case, Outcome, Setup, Side, Trouble};
 
@@ -143,12 +143,12 @@ fn fetch(setup: &Setup, needed: &[&str], marker: &str) -> Result<PathBuf, Troubl
     let home = setup.work.join(PACKAGE);
     if !environment.join(marker).exists() {
         run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
-        run(Command::new(environment.join("bin/pip")).args(["install", "-q"]).args(needed))?;
+        run(pip(&environment).args(["install", "-q"]).args(needed))?;
         fs::write(environment.join(marker), "")
             .map_err(Trouble::when("marking the environment as complete"))?;
     }
     if !home.join("tests/conftest.py").exists() {
-        let mut download = Command::new(environment.join("bin/pip"));
+        let mut download = pip(&environment);
         download.args(["download", "-q", "--no-binary", "redis", "--no-deps", "--dest"]).arg(&setup.work);
         run(download.arg(PACKAGE.replacen('-', "==", 1)))?;
         let archive = setup.work.join(format!("{PACKAGE}.tar.gz"));
