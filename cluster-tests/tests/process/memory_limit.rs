@@ -270,3 +270,19 @@ fn the_backlog_is_small_and_grows_for_a_replica_that_is_away() {
         }
     }
 }
+
+#[test]
+fn a_backlog_of_large_values_leaves_the_keys_their_share() {
+    let options =
+        [&["--memory-limit", "128mb", "--cluster-replica-no-failover", "yes"], &CACHE[2..]].concat();
+    let [primary, replica] = shard(&options);
+    eventually("the replica has a copy", || replica.is_linked());
+    replica.signal("STOP");
+    primary.run("CLIENT KILL TYPE replica");
+    // Each of these values takes a chunk of twice its size.
+    assert_eq!(write(&primary, "first", 150, 132_000), [""; 0]);
+    eventually("the backlog is within its share", || primary.number("mem_backlog") < 64 * MB as u64);
+    assert_eq!(write(&primary, "second", 50, 132_000), [""; 0]);
+    let keys: usize = primary.run("DBSIZE").parse().expect("a number");
+    assert!(keys > 50, "{}", primary.run("INFO memory"));
+}

@@ -53,6 +53,8 @@ pub enum Share {
     Lag,
     /// What it keeps beyond the needs of its consumers.
     History,
+    /// The same, if some consumers may be behind without its knowledge.
+    DelayedHistory,
     /// The distance between two marks, and the holes that are not worth a walk over all keys.
     Step,
     /// The margin above the ceiling.
@@ -80,7 +82,7 @@ impl Share {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request => 3,
                 Self::Own => 4,
-                Self::Clients => 8,
+                Self::Clients | Self::DelayedHistory => 8,
                 Self::Read => 10,
                 Self::Lag => 20,
                 Self::SmallRequests | Self::BesideSlots => 32,

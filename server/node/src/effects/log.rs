@@ -152,6 +152,11 @@ impl EffectLog {
         self.ring.lock().start_of_last(bytes)
     }
 
+    /// How many bytes of records like the present ones fit in so much memory.
+    pub(crate) fn fitting_in(&self, memory: usize) -> usize {
+        self.ring.lock().fitting_in(memory)
+    }
+
     /// How many bytes are kept at most.
     pub(crate) fn capacity(&self) -> usize {
         self.ring.lock().capacity

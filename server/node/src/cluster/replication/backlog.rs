@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nuthatch_budget::BacklogSize;
+use nuthatch_budget::{BacklogSize, Share};
 use nuthatch_cluster::replication::Role;
 use nuthatch_proto::ids::ReplicationOffset;
 
@@ -18,7 +18,10 @@ impl Core {
     }
 
     pub(super) fn set_capacity(&self) {
-        let wanted = self.backlog_size().most;
+        let size = self.backlog_size();
+        // Large records leave up to half of each chunk empty, which counts towards the backlog's share of the limit.
+        let fitting = self.effects.log.fitting_in(BUDGET.backlog_size(usize::MAX).most);
+        let wanted = fitting.max(size.history).min(size.most);
         if self.effects.log.capacity() != wanted {
             self.effects.log.set_capacity(wanted);
         }
@@ -50,6 +53,7 @@ impl Core {
         let (_, member) = self.member.as_ref()?;
         let shard = member.shard();
         let may_lag_unseen = shard.replicas.len() > 1 || self.effects.log.has_receipts.load(Relaxed);
+        let unseen_lag = if may_lag_unseen { BUDGET.share(Share::DelayedHistory) as u64 } else { 0 };
         let (oldest, are_all_present) = match member.role() {
             Role::Primary => {
                 let needs = self.conversations.values().filter_map(|session| session.oldest_needed());
@@ -64,6 +68,6 @@ impl Core {
                 (oldest, is_linked && others_in_sync >= shard.replicas.len())
             }
         };
-        Some(Consumers { oldest: oldest.0, are_all_present, may_lag_unseen })
+        Some(Consumers { oldest: oldest.0, are_all_present, unseen_lag })
     }
 }

@@ -51,8 +51,7 @@ impl Feed {
         let present = stream.followers.len();
         stream.expected =
             if stream.retention.has_lost_absent() { present } else { stream.expected.max(present) };
-        let consumers =
-            Consumers { oldest, are_all_present: present >= stream.expected, may_lag_unseen: false };
+        let consumers = Consumers { oldest, are_all_present: present >= stream.expected, unseen_lag: 0 };
         let unneeded = stream.retention.update(clock::now(), consumers, span, size);
         stream.backlog.release_before(unneeded);
     }

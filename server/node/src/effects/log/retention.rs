@@ -21,8 +21,9 @@ pub(crate) struct Consumers {
     /// The lowest offset that a present one needs.
     pub(crate) oldest: u64,
     pub(crate) are_all_present: bool,
-    /// Whether some may need older records for a moment before they are known to: receipts, or a replica's siblings.
-    pub(crate) may_lag_unseen: bool,
+    /// How many bytes may be kept for those that need older records before they are known to: receipts, or a replica's
+    /// siblings. It is 0 if there are none.
+    pub(crate) unseen_lag: u64,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -75,10 +76,8 @@ impl Retention {
             self.delayed = [self.delayed[1], needed];
             self.noted_at = now.0;
         }
-        if consumers.may_lag_unseen {
-            let earliest = needed.saturating_sub(DELAYED_MAX.saturating_sub(size.history as u64));
-            needed = self.delayed[0].clamp(earliest, needed);
-        }
+        let delayed_max = consumers.unseen_lag.min(DELAYED_MAX).saturating_sub(size.history as u64);
+        needed = self.delayed[0].clamp(needed.saturating_sub(delayed_max), needed);
         if size.history >= size.most { 0 } else { needed.saturating_sub(size.history as u64) }
     }
 
@@ -98,12 +97,7 @@ mod tests {
     fn records_stay_for_an_absent_consumer_until_they_no_longer_fit() {
         let mut retention = Retention::default();
         let mut update = |oldest, are_all_present, span| {
-            retention.update(
-                Timestamp(0),
-                Consumers { oldest, are_all_present, may_lag_unseen: false },
-                span,
-                SIZE,
-            )
+            retention.update(Timestamp(0), Consumers { oldest, are_all_present, unseen_lag: 0 }, span, SIZE)
         };
         assert_eq!(update(50, false, 20..50), 10);
         assert_eq!(update(45, true, 20..50), 35);
@@ -116,7 +110,7 @@ mod tests {
     fn records_stay_a_little_longer_for_consumers_that_may_lag_unseen() {
         let mut retention = Retention::default();
         let kept_from = [1, 2, 3, 4].map(|second| {
-            let consumers = Consumers { oldest: 20 * second, are_all_present: true, may_lag_unseen: true };
+            let consumers = Consumers { oldest: 20 * second, are_all_present: true, unseen_lag: 100 };
             retention.update(Timestamp(1000 * second), consumers, 0..20 * second, SIZE)
         });
         assert_eq!(kept_from, [0, 10, 30, 50]);
@@ -125,8 +119,10 @@ mod tests {
     #[test]
     fn fast_writes_do_not_fill_a_large_backlog() {
         let end = 10 * DELAYED_MAX;
-        let consumers = Consumers { oldest: end, are_all_present: true, may_lag_unseen: true };
         let size = BacklogSize { most: usize::MAX, ..SIZE };
-        assert_eq!(Retention::default().update(Timestamp(1000), consumers, 0..end, size), end - DELAYED_MAX);
+        for (unseen_lag, kept) in [(u64::MAX, DELAYED_MAX), (50, 50), (5, 10)] {
+            let consumers = Consumers { oldest: end, are_all_present: true, unseen_lag };
+            assert_eq!(Retention::default().update(Timestamp(1000), consumers, 0..end, size), end - kept);
+        }
     }
 }

@@ -101,6 +101,12 @@ impl Ring {
         self.sealed + self.newest.capacity() + self.spare.capacity() + self.copies_size
     }
 
+    /// How many bytes fit in so much memory, if their chunks are as full as the present ones.
+    pub(super) fn fitting_in(&self, memory: usize) -> usize {
+        let taken = (self.sealed + self.newest.len()) as u128;
+        (memory as u128 * self.held as u128).checked_div(taken).map_or(memory, |bytes| bytes as usize)
+    }
+
     /// Where the oldest record begins.
     pub(crate) fn start(&self) -> u64 {
         self.chunks.front().map_or(self.end - self.newest.len() as u64, |chunk| chunk.start)
