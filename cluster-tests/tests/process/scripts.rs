@@ -253,6 +253,15 @@ fn time_stands_still_within_a_script_or_transaction() {
     assert_ne!(client.query(&eval), client.query(&eval));
 }
 
+#[test]
+fn a_script_that_waits_for_the_time_to_pass_ends_once_it_is_busy() {
+    let server = server("1", "50");
+    let script = "EVAL \"local function now() return table.concat(redis.call('time'), ' ') end \
+                  redis.call('set', 'k', 1, 'px', 5) local first = now() repeat until now() ~= first \
+                  return redis.call('pttl', 'k')\" 0";
+    assert_eq!(server.connect().say(script), ":5");
+}
+
 /// The numbers are those of Redis and Valkey.
 #[test]
 fn scripts_continue_one_random_sequence_and_do_not_disturb_each_other() {

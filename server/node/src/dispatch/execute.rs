@@ -265,7 +265,7 @@ pub(super) fn nested(
             }
         }
         Handler::Node(NodeCommand::Time) => {
-            admin::server::time(batch.engine.frozen_time, batch.engine.clock.total(), reply)
+            admin::server::time(batch.reported_time(), batch.engine.clock.total(), reply)
         }
         Handler::Node(command) => match on_node(&batch.env, batch.session, command, args, reply) {
             Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
