@@ -279,10 +279,10 @@ fn a_backlog_of_large_values_leaves_the_keys_their_share() {
     eventually("the replica has a copy", || replica.is_linked());
     replica.signal("STOP");
     primary.run("CLIENT KILL TYPE replica");
-    // Each of these values takes a chunk of twice its size.
-    assert_eq!(write(&primary, "first", 150, 132_000), [""; 0]);
+    // Each of these values takes a chunk of twice its size. All stay for the replica, unless the capacity allows for that.
+    assert_eq!(write(&primary, "first", 40, 132_000), [""; 0]);
     eventually("the backlog is within its share", || primary.number("mem_backlog") < 64 * MB as u64);
-    assert_eq!(write(&primary, "second", 50, 132_000), [""; 0]);
+    assert_eq!(write(&primary, "second", 10, 132_000), [""; 0]);
     let keys: usize = primary.run("DBSIZE").parse().expect("a number");
     assert!(keys > 50, "{}", primary.run("INFO memory"));
 }

@@ -53,7 +53,8 @@ impl Core {
         let (_, member) = self.member.as_ref()?;
         let shard = member.shard();
         let may_lag_unseen = shard.replicas.len() > 1 || self.effects.log.has_receipts.load(Relaxed);
-        let unseen_lag = if may_lag_unseen { BUDGET.share(Share::DelayedHistory) as u64 } else { 0 };
+        let unseen_memory = if may_lag_unseen { BUDGET.share(Share::DelayedHistory) } else { 0 };
+        let unseen_lag = self.effects.log.fitting_in(unseen_memory) as u64;
         let (oldest, are_all_present) = match member.role() {
             Role::Primary => {
                 let needs = self.conversations.values().filter_map(|session| session.oldest_needed());
