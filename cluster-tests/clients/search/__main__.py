@@ -35,8 +35,7 @@ TOOLS = CACHE / "search"
 PYTHON = TOOLS / "bin" / "python"
 # Other versions get another directory.
 NODE_TOOLS = TOOLS / f"node-{zlib.crc32(repr(NODE_PACKAGES).encode()):08x}"
-# Its cluster port must lie below the ephemeral ports.
-BASE_PORT = 22400
+BASE_PORT = 21500
 
 REDISVL_TESTS = """aggregation async_search_index bulk_operations embedcache field_modifier_ordering_integration flow
     flow_async key_separator_handling llmcache message_history multi_field_sorting_integration multi_prefix query

@@ -19,8 +19,8 @@ const BLOCK_LEN: u16 = 100;
 /// The block with the ports that the cluster directories in `cluster-tests/released` name.
 const RELEASED_BLOCK: u16 = 17_600;
 
-/// Blocks with fixed ports. The others hold ports of `.ci/packages`, the tutorial and `applications.py`.
-const FIXED_BLOCKS: [u16; 4] = [RELEASED_BLOCK, 13_800, 17_000, 19_400];
+/// Blocks with fixed ports. The others hold ports of the tutorial and of the scripts that TESTING.md lists.
+const FIXED_BLOCKS: [u16; 7] = [RELEASED_BLOCK, 13_800, 17_000, 18_100, 18_400, 19_100, 19_400];
 
 /// These and their cluster ports lie between the scripts' other ports, and below the ports of outgoing connections.
 static SERVERS: Mutex<Pool> = Mutex::new(Pool::new(13_000..20_000));
