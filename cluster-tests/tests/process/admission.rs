@@ -30,6 +30,19 @@ fn a_refused_peer_is_audited() {
     assert!(try_meet(&Server::start(SERVER, &[]), &member).contains("joining needs a password"));
     let record = r#""outcome":"auth-failed","command":"cluster-port""#;
     eventually("the record is written", || std::fs::read_to_string(&file).unwrap().contains(record));
+    eventually("it warns", || member.log().contains("Refusing a peer"));
+}
+
+#[test]
+fn a_node_with_the_password_joins_and_leaves_without_a_warning() {
+    let nodes: [Server; 2] = blank(&["--requirepass", "pw"]);
+    let meet = format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port);
+    for _ in 0..3 {
+        assert_eq!(nodes[1].converse(&["AUTH pw", &meet, "CLUSTER RESET"]), ["+OK"; 3]);
+    }
+    for node in &nodes {
+        assert!(!node.log().contains("Refusing a peer"), "{}", node.log());
+    }
 }
 
 #[test]

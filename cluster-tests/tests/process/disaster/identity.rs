@@ -112,6 +112,7 @@ fn blank_seeds_wait_for_the_old_cluster_and_rejoin_it_after_a_recovery() {
     });
     eventually("the survivor has no majority", || survivor.log().contains("has no majority"));
     assert!(seeds.iter().all(|seed| shows(seed, "cluster_known_nodes:1")));
+    assert!(seeds.iter().all(|seed| !seed.log().contains("Refusing a peer")), "the password is right");
 
     succeed(&format!("recover {} --yes -a secret", survivor.address()));
     eventually("they are one cluster", || nodes.iter().all(|node| shows(node, "cluster_known_nodes:3")));

@@ -22,6 +22,8 @@ const SECRET_HEADER: &str = "nuthatch-secret";
 const CREDENTIALS_HEADER: &str = "nuthatch-credentials-bin";
 /// Present if the caller's cluster has more than one node. Releases before cluster version 4 ignore it.
 pub(crate) const MEMBER_HEADER: &str = "nuthatch-member";
+/// Present on calls [`with_logins`], even if the caller has no password. Releases before cluster version 7 omit it.
+const LOGIN_HEADER: &str = "nuthatch-login";
 
 /// `masterauth` and `requirepass`.
 pub(crate) const LOGINS_MAX: usize = 2;
@@ -59,15 +61,27 @@ impl AuthOptions {
 pub(crate) struct Presented {
     pub(crate) secret: Bytes,
     pub(crate) rest: PeerCredentials,
+    /// Whether the caller knows that the callee may not be a member.
+    is_login: bool,
 }
 
 impl Presented {
+    pub(crate) fn from_handshake(secret: Bytes, rest: PeerCredentials) -> Self {
+        Self { secret, rest, is_login: false }
+    }
+
     /// A header that cannot be decoded counts as absent.
     pub(crate) fn from_headers(headers: &MetadataMap) -> Self {
         let secret = headers.get(SECRET_HEADER).map(|value| Bytes::copy_from_slice(value.as_bytes()));
         let rest = headers.get_bin(CREDENTIALS_HEADER).and_then(|value| value.to_bytes().ok());
         let rest = rest.and_then(|bytes| PeerCredentials::decode(bytes).ok());
-        Self { secret: secret.unwrap_or_default(), rest: rest.unwrap_or_default() }
+        let is_login = headers.contains_key(LOGIN_HEADER);
+        Self { secret: secret.unwrap_or_default(), rest: rest.unwrap_or_default(), is_login }
+    }
+
+    /// Whether the caller relies on its member key, and tries no password.
+    pub(crate) fn is_member_call(&self) -> bool {
+        !self.is_login && self.rest.logins.is_empty() && !self.rest.member_key.is_empty()
     }
 
     fn into_headers(self, headers: &mut MetadataMap) {
@@ -76,6 +90,9 @@ impl Presented {
         {
             secret.set_sensitive(true);
             headers.insert(SECRET_HEADER, secret);
+        }
+        if self.is_login {
+            headers.insert(LOGIN_HEADER, MetadataValue::from_static("1"));
         }
         let mut rest = MetadataValue::from_bytes(&self.rest.encode_to_vec());
         rest.set_sensitive(true);
@@ -131,7 +148,7 @@ impl Credentials {
         let Current { options, member_key, .. } = &*self.0.read();
         let alternate_secret = options.alternate_secret.shown();
         let rest = PeerCredentials { alternate_secret, member_key: member_key.clone(), logins: Vec::new() };
-        Presented { secret: options.secret.shown(), rest }
+        Presented::from_handshake(options.secret.shown(), rest)
     }
 }
 
@@ -143,6 +160,7 @@ impl Interceptor for Credentials {
         }
         let mut presented = self.presented();
         if presented.secret.is_empty() && request.extensions().get::<WithLogins>().is_some() {
+            presented.is_login = true;
             presented.rest.logins.clone_from(&self.options().logins);
         }
         presented.into_headers(request.metadata_mut());

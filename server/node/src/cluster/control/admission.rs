@@ -66,6 +66,11 @@ impl Admission {
             return Ok(());
         };
         let is_enforced = refusal == Refusal::Secret || view.topology.version() >= ClusterVersion::V2;
+        // Member keys differ while a node joins or leaves, and after it lost its directory. No password is at fault then.
+        if is_enforced && refusal != Refusal::Secret && presented.is_member_call() {
+            tracing::debug!(?peer, "Refusing a call from a member of another cluster");
+            return Err(refusal);
+        }
         self.warn_once((peer, refusal, is_enforced));
         if !is_enforced {
             return Ok(());

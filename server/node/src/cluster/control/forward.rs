@@ -32,7 +32,7 @@ pub(super) async fn serve(connections: Connections, admission: Admission, shared
 
 async fn accept(mut line: Line, admission: Admission, shared: Arc<Shared>) -> Option<()> {
     let hello: Hello = line.reader.next().await.ok()??;
-    let presented = Presented { secret: hello.secret, rest: hello.credentials? };
+    let presented = Presented::from_handshake(hello.secret, hello.credentials?);
     admission.check(&presented, Some(line.caller())).ok()?;
     let view = shared.view();
     let entry = view.topology.node(NodeId(hello.from[..].try_into().ok()?))?.id;

@@ -38,7 +38,7 @@ async fn hear(incoming: Incoming, admission: Admission, shared: Arc<Shared>) {
     let first = timeout(GREETING_DEADLINE, line.reader.next()).await;
     let Ok(Ok(Some(ReplicaFrame { frame: Some(Frame::Hello(hello)), .. }))) = first else { return };
     let presented =
-        Presented { secret: hello.secret.clone(), rest: hello.credentials.clone().unwrap_or_default() };
+        Presented::from_handshake(hello.secret.clone(), hello.credentials.clone().unwrap_or_default());
     if admission.check(&presented, Some(line.caller())).is_err() {
         return;
     }
