@@ -22,8 +22,8 @@ const SECRET_HEADER: &str = "nuthatch-secret";
 const CREDENTIALS_HEADER: &str = "nuthatch-credentials-bin";
 /// Present if the caller's cluster has more than one node. Releases before cluster version 4 ignore it.
 pub(crate) const MEMBER_HEADER: &str = "nuthatch-member";
-/// Present on calls [`with_logins`], even if the caller has no password. Releases before cluster version 7 omit it.
-const LOGIN_HEADER: &str = "nuthatch-login";
+/// Present unless a call is [`with_logins`], which may be none. Releases before cluster version 7 never send it.
+const NO_LOGIN_HEADER: &str = "nuthatch-no-login";
 
 /// `masterauth` and `requirepass`.
 pub(crate) const LOGINS_MAX: usize = 2;
@@ -61,13 +61,13 @@ impl AuthOptions {
 pub(crate) struct Presented {
     pub(crate) secret: Bytes,
     pub(crate) rest: PeerCredentials,
-    /// Whether the caller knows that the callee may not be a member.
-    is_login: bool,
+    /// Whether the caller says that it takes the callee for a member.
+    no_login: bool,
 }
 
 impl Presented {
     pub(crate) fn from_handshake(secret: Bytes, rest: PeerCredentials) -> Self {
-        Self { secret, rest, is_login: false }
+        Self { secret, rest, no_login: true }
     }
 
     /// A header that cannot be decoded counts as absent.
@@ -75,13 +75,13 @@ impl Presented {
         let secret = headers.get(SECRET_HEADER).map(|value| Bytes::copy_from_slice(value.as_bytes()));
         let rest = headers.get_bin(CREDENTIALS_HEADER).and_then(|value| value.to_bytes().ok());
         let rest = rest.and_then(|bytes| PeerCredentials::decode(bytes).ok());
-        let is_login = headers.contains_key(LOGIN_HEADER);
-        Self { secret: secret.unwrap_or_default(), rest: rest.unwrap_or_default(), is_login }
+        let no_login = headers.contains_key(NO_LOGIN_HEADER);
+        Self { secret: secret.unwrap_or_default(), rest: rest.unwrap_or_default(), no_login }
     }
 
     /// Whether the caller relies on its member key, and tries no password.
     pub(crate) fn is_member_call(&self) -> bool {
-        !self.is_login && self.rest.logins.is_empty() && !self.rest.member_key.is_empty()
+        self.no_login && self.rest.logins.is_empty() && !self.rest.member_key.is_empty()
     }
 
     fn into_headers(self, headers: &mut MetadataMap) {
@@ -91,8 +91,8 @@ impl Presented {
             secret.set_sensitive(true);
             headers.insert(SECRET_HEADER, secret);
         }
-        if self.is_login {
-            headers.insert(LOGIN_HEADER, MetadataValue::from_static("1"));
+        if self.no_login {
+            headers.insert(NO_LOGIN_HEADER, MetadataValue::from_static("1"));
         }
         let mut rest = MetadataValue::from_bytes(&self.rest.encode_to_vec());
         rest.set_sensitive(true);
@@ -160,10 +160,29 @@ impl Interceptor for Credentials {
         }
         let mut presented = self.presented();
         if presented.secret.is_empty() && request.extensions().get::<WithLogins>().is_some() {
-            presented.is_login = true;
+            presented.no_login = false;
             presented.rest.logins.clone_from(&self.options().logins);
         }
         presented.into_headers(request.metadata_mut());
         Ok(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_caller_that_says_so_makes_a_member_call() {
+        let mut credentials = Credentials::default();
+        credentials.0.write().member_key = Bytes::from_static(b"key");
+        let is_member_call =
+            |request: &Request<()>| Presented::from_headers(request.metadata()).is_member_call();
+        assert!(!is_member_call(&credentials.call(with_logins(())).unwrap()));
+
+        let mut request = credentials.call(Request::new(())).unwrap();
+        assert!(is_member_call(&request));
+        request.metadata_mut().remove(NO_LOGIN_HEADER);
+        assert!(!is_member_call(&request), "an older release may be trying to join");
     }
 }
