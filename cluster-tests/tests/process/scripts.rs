@@ -262,6 +262,32 @@ fn a_script_that_waits_for_the_time_to_pass_ends_once_it_is_busy() {
     assert_eq!(server.connect().say(script), ":5");
 }
 
+#[test]
+fn with_a_threshold_of_zero_no_script_becomes_busy() {
+    let server = server("1", "0");
+    let script = "EVAL \"local function now() return table.concat(redis.call('time'), ' ') end \
+                  local first = now() for i = 1, 1e7 do end return first == now()\" 0";
+    let mut other = server.connect();
+    thread::scope(|scope| {
+        let running = scope.spawn(|| server.connect().say(script));
+        while !running.is_finished() {
+            assert_eq!(other.say("PING"), "+PONG");
+        }
+        assert_eq!(running.join().unwrap(), ":1");
+    });
+}
+
+#[test]
+fn time_stands_still_in_a_transaction_that_outlasts_the_threshold() {
+    let server = server("1", "1");
+    let mut client = server.connect();
+    for line in ["MULTI", "TIME", "DEBUG SLEEP 0.01", "TIME"] {
+        client.run(line);
+    }
+    let Frame::Array(replies) = client.ask("EXEC").unwrap() else { panic!("EXEC failed") };
+    assert_eq!(replies[0], replies[2]);
+}
+
 /// The numbers are those of Redis and Valkey.
 #[test]
 fn scripts_continue_one_random_sequence_and_do_not_disturb_each_other() {

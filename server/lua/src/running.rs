@@ -113,9 +113,9 @@ impl Running {
         self.interpreters.lock().iter().any(|progress| progress.age(now) >= Some(milliseconds))
     }
 
-    /// The same for `busy-reply-threshold`. The answer is remembered for [`Self::was_busy`].
+    /// The same for `busy-reply-threshold`, where 0 means never. The answer is remembered for [`Self::was_busy`].
     pub fn is_busy(&self, now: Timestamp, threshold: u64) -> bool {
-        let is_busy = self.has_run_for(now, threshold.max(1));
+        let is_busy = threshold != 0 && self.has_run_for(now, threshold);
         if is_busy != self.was_busy() {
             self.was_busy.store(is_busy, Ordering::Relaxed);
         }
@@ -158,7 +158,8 @@ impl Running {
     fn kill_of_kind(&self, now: Timestamp, threshold: u64, is_function: bool) -> Kill {
         let interpreters = self.interpreters.lock();
         let oldest = interpreters.iter().filter_map(|progress| progress.age(now)).max().unwrap_or(0);
-        let from = oldest.max(KILLABLE_FROM).min(threshold.max(1));
+        let busy_from = if threshold == 0 { u64::MAX } else { threshold };
+        let from = oldest.max(KILLABLE_FROM).min(busy_from);
         let targets = interpreters.iter().filter(|progress| progress.age(now) >= Some(from));
         let targets = targets.filter(|progress| progress.is_function.load(Ordering::Relaxed) == is_function);
         let killed = targets.map(|progress| progress.leave_reading(KILLED) || progress.is_killed());
@@ -192,6 +193,7 @@ mod tests {
         let script = running.register();
         assert_eq!(running.kill(Timestamp(1000), 10), Kill::NotRunning);
         script.begin(Timestamp(1000));
+        assert!(!running.is_busy(Timestamp(9000), 0));
         assert!(!running.is_busy(Timestamp(1009), 10) && running.is_busy(Timestamp(1010), 10));
         assert_eq!((running.kill(Timestamp(1010), 10), script.is_killed()), (Kill::Done, true));
         assert!(!script.begin_write());
@@ -214,6 +216,7 @@ mod tests {
             assert_eq!(running.kill(Timestamp(2000), threshold), Kill::Done);
             scripts.each_ref().map(|script| script.is_killed())
         };
+        assert_eq!(killed(0), [true, false, false]);
         assert_eq!(killed(5000), [true, false, false]);
         assert_eq!(killed(100), [true, true, false]);
     }

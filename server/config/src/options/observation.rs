@@ -24,7 +24,7 @@ pub(super) static OPTIONS: [OptionSpec; 13] = [
         "busy-reply-threshold",
         COUNT,
         "5000",
-        "Milliseconds a script may run before other clients get BUSY.",
+        "Milliseconds a script may run before other clients get BUSY. 0 means no limit.",
     )
     .alias("lua-time-limit"),
     works(

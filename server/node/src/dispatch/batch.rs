@@ -136,12 +136,12 @@ impl<'a> Batch<'a> {
         self.env.now = clock::timestamp(self.engine.frozen_time);
     }
 
-    /// The time for TIME in a script or transaction. It advances again after `busy-reply-threshold`, as in Redis, so that a
+    /// The time for TIME in a script. It advances again after `busy-reply-threshold`, as in Redis, so that a
     /// script that waits for it ends.
-    pub(super) fn reported_time(&self) -> Duration {
+    pub(super) fn script_time(&self) -> Duration {
         let (now, frozen) = (clock::since_epoch(), self.engine.frozen_time);
-        let threshold = Duration::from_millis(self.engine.settings.busy_reply_threshold.max(1));
-        if now.saturating_sub(frozen) < threshold { frozen } else { now }
+        let threshold = Duration::from_millis(self.engine.settings.busy_reply_threshold);
+        if threshold.is_zero() || now.saturating_sub(frozen) < threshold { frozen } else { now }
     }
 
     /// Brings the writes so far into the log, and notes where they end.

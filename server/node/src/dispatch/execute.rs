@@ -265,7 +265,8 @@ pub(super) fn nested(
             }
         }
         Handler::Node(NodeCommand::Time) => {
-            admin::server::time(batch.reported_time(), batch.engine.clock.total(), reply)
+            let time = if sender == Sender::Script { batch.script_time() } else { batch.engine.frozen_time };
+            admin::server::time(time, batch.engine.clock.total(), reply)
         }
         Handler::Node(command) => match on_node(&batch.env, batch.session, command, args, reply) {
             Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
