@@ -278,7 +278,7 @@ fn with_a_threshold_of_zero_no_script_becomes_busy() {
 }
 
 #[test]
-fn time_stands_still_in_a_transaction_that_outlasts_the_threshold() {
+fn a_command_that_outlasts_the_threshold_does_not_move_the_time() {
     let server = server("1", "1");
     let mut client = server.connect();
     for line in ["MULTI", "TIME", "DEBUG SLEEP 0.01", "TIME"] {
@@ -286,6 +286,11 @@ fn time_stands_still_in_a_transaction_that_outlasts_the_threshold() {
     }
     let Frame::Array(replies) = client.ask("EXEC").unwrap() else { panic!("EXEC failed") };
     assert_eq!(replies[0], replies[2]);
+
+    client.run("DEBUG SET-DISABLE-DENY-SCRIPTS 1");
+    let script = "EVAL \"local first = redis.call('time') redis.call('debug', 'sleep', 0.01) \
+                  return table.concat(first, ' ') == table.concat(redis.call('time'), ' ')\" 0";
+    assert_eq!(client.say(script), ":1");
 }
 
 /// The numbers are those of Redis and Valkey.

@@ -133,13 +133,14 @@ impl<'a> Batch<'a> {
     #[inline]
     pub(super) fn freeze_time(&mut self) {
         self.engine.frozen_time = clock::since_epoch();
+        self.engine.polled_time = self.engine.frozen_time;
         self.env.now = clock::timestamp(self.engine.frozen_time);
     }
 
     /// The time for TIME in a script. It advances again after `busy-reply-threshold`, as in Redis, so that a
-    /// script that waits for it ends.
+    /// script that waits for it ends. As there, it moves only at a poll, so one slow command does not move it.
     pub(super) fn script_time(&self) -> Duration {
-        let (now, frozen) = (clock::since_epoch(), self.engine.frozen_time);
+        let (now, frozen) = (self.engine.polled_time, self.engine.frozen_time);
         let threshold = Duration::from_millis(self.engine.settings.busy_reply_threshold);
         if threshold.is_zero() || now.saturating_sub(frozen) < threshold { frozen } else { now }
     }

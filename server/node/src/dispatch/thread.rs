@@ -143,6 +143,8 @@ pub(crate) struct EngineSide {
     pub(crate) no_touch: bool,
     /// What TIME answers within the running script or transaction.
     pub(super) frozen_time: Duration,
+    /// When a script last checked whether it must pause or end.
+    pub(super) polled_time: Duration,
     /// Whether keys are there until they are deleted: the commands are those of the server that is followed.
     pub(crate) sees_expired: bool,
     /// The settings of the last batch.
@@ -170,6 +172,7 @@ impl EngineSide {
             rng: Rng::new(seed),
             no_touch: false,
             frozen_time: Duration::ZERO,
+            polled_time: Duration::ZERO,
             sees_expired: false,
             settings: Arc::clone(&config.settings()),
             memory_rules: config.memory_rules(),

@@ -71,10 +71,12 @@ impl Host for Commands<'_, '_> {
     }
 
     fn poll(&mut self) -> Control {
+        let now = clock::since_epoch();
+        self.batch.engine.polled_time = now;
         let may_suspend = self.isolation != Isolation::GlobalLock { may_suspend: false };
         if self.progress.is_killed() || self.batch.env.thread.node.scripts.running.is_stopped() {
             Control::Kill
-        } else if may_suspend && clock::since_epoch() >= self.slice_end {
+        } else if may_suspend && now >= self.slice_end {
             Control::Suspend
         } else {
             Control::Continue
