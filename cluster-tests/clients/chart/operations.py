@@ -5,15 +5,15 @@ from functools import partial
 from chart.application import Application, await_layout, await_option, await_zones, call, check_endpoints
 from chart.control_plane import wait
 from chart.release import Release
-from chart.templates import CHART, OLD_CHART
+from chart.templates import CHART
 from harness import ReplyError
 
 
-def upgrade(machines):
-    """The single layout over TLS: from 0.1.4's chart to this one, an uninstall and a reinstall."""
+def upgrade(machines, old):
+    """The single layout over TLS: from the old chart to this one, an uninstall and a reinstall."""
     release = Release(machines, "upgrade", tls=True)
     # 0.1.4 ignores the label.
-    release.upgrade("--values", CHART / "values-single.yaml", "--set", "podLabels.team=shop", chart=OLD_CHART)
+    release.upgrade("--values", CHART / "values-single.yaml", "--set", "podLabels.team=shop", chart=old.chart)
     application = Application(release)
 
     release.upgrade()
@@ -28,10 +28,10 @@ def upgrade(machines):
     application.finish()
 
 
-def rollback(machines):
-    """An upgrade from 0.1.4's chart with --reuse-values, its rollback, and the rollback of an image that is missing."""
+def rollback(machines, old):
+    """An upgrade from the old chart with --reuse-values, its rollback, and the rollback of an image that is missing."""
     release = Release(machines, "rollback")
-    release.upgrade("--set", "shards=2,config.cluster-max-version=6", chart=OLD_CHART)
+    release.upgrade("--set", f"shards=2,config.cluster-max-version={old.cluster_version}", chart=old.chart)
     application = Application(release)
 
     release.helm("upgrade", CHART, "--reuse-values")
@@ -41,7 +41,7 @@ def rollback(machines):
     release.helm("rollback")
     release.await_rollout()
     application.check("rollback")
-    assert {pod.container["image"] for pod in release.pods()} == {"nuthatch:0.1.4"}
+    assert {pod.container["image"] for pod in release.pods()} == {old.image}
 
     release.apply("--set", "image.tag=missing")
     wait("a pod cannot start", lambda: release.pods()[-1].container["image"] == "nuthatch:missing")

@@ -133,10 +133,13 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 #[test]
 fn metadata_of_format_7_opens() {
     let _lock = lock_ports();
-    let fixture = Path::new(RELEASES).join("../tests/process/versions/format-7");
-    let nodes = start_cluster(&fixture, [PORTS[0]], &[]);
+    let fixture = Path::new(RELEASES).join("b08a6498/cluster");
+    // The version cannot rise under this limit, so 7 must come from the files.
+    let nodes = start_cluster(&fixture, PORTS, &["--cluster-max-version", "6"]);
     assert_eq!(routed(&nodes, "SET a 1"), "OK");
-    assert_eq!(nodes[0].cluster_info("cluster_version"), "7");
+    for node in &nodes {
+        assert_eq!(node.cluster_info("cluster_version"), "7");
+    }
 }
 
 #[test]
@@ -185,7 +188,7 @@ fn a_killed_cluster_keeps_what_its_proxy_port_took() {
 #[test]
 fn a_killed_cluster_keeps_its_search_index_and_memcached_items() {
     let _lock = lock_ports();
-    for (fixture, _) in fixtures("indexed") {
+    for (fixture, expected) in fixtures("indexed") {
         let port = free_port().to_string();
         let [node] = start_cluster(&fixture, [PORTS[0]], &[LOGGED, &["--memcached-port", &port]].concat());
         let _others = start_cluster(&fixture, [PORTS[1], PORTS[2]], LOGGED);
@@ -193,12 +196,36 @@ fn a_killed_cluster_keeps_its_search_index_and_memcached_items() {
             let reply = node.connect().ask("FT.SEARCH birds @colour:{c1} LIMIT 0 0").unwrap();
             to_json(&reply) == json!([20])
         });
+        if let Some(alias) = expected["alias"].as_str() {
+            let reply = node.connect().ask(&format!("FT.SEARCH {alias} @colour:{{c1}} LIMIT 0 0")).unwrap();
+            assert_eq!(to_json(&reply), json!([20]), "{fixture:?}");
+        }
         let vector = [41.2_f32, 1.0].map(f32::to_le_bytes).concat();
         let query =
             ["FT.SEARCH", "birds", "*=>[KNN 1 @v $v]", "NOCONTENT", "DIALECT", "2", "PARAMS", "2", "v"];
         let nearest = node.connect().run_words(&[&query.map(str::as_bytes)[..], &[&vector]].concat());
         assert_eq!(to_json(&nearest), json!([1, "bird:41"]), "{fixture:?}");
         memcached::connect(&node).check("gets item\r\n", fs::read(fixture.join("item")).unwrap());
+    }
+}
+
+#[test]
+fn a_snapshot_and_a_log_keep_index_aliases_and_added_fields() {
+    let await_match = |server: &Server, query: &str| {
+        eventually("the alias finds the document", || {
+            let reply = server.connect().ask(&format!("FT.SEARCH {query} NOCONTENT")).unwrap();
+            to_json(&reply) == json!([1, "bird:1"])
+        });
+    };
+    for (fixture, _) in fixtures("aliased") {
+        let saved = start_from(&fixture.join("saved"), Server::stopped(Kind::Standalone, SERVER, &[]));
+        let logged = start_from(&fixture.join("log"), Server::stopped(Kind::Standalone, SERVER, LOGGED));
+        for server in [saved, logged] {
+            await_match(&server, "flock @colour:{blue}");
+            await_match(&server, "flight @home:{oak}");
+            let deleted = server.connect().ask("FT.SEARCH deleted @colour:{blue}").unwrap();
+            assert!(deleted.as_error().is_some(), "{fixture:?}: {deleted:?}");
+        }
     }
 }
 
