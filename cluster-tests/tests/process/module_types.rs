@@ -11,6 +11,7 @@ use nuthatch_proto::resp::{Frame, encode_request};
 
 use crate::proxy::{run, run_all};
 use crate::subcommands::succeed;
+use crate::versions::has_latest_version;
 use crate::{SERVER, blank, join, shard};
 
 /// The slot of `{key}`.
@@ -102,7 +103,7 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
     node.await_text("INFO replication", "needs cluster version 4");
 
     node.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version rises", || node.cluster_info("cluster_version") == "7");
+    eventually("the version rises", || has_latest_version(&node));
     node.run(&import);
     eventually("the import runs", || node.info("import_link_status") == "up");
     write(&source, 2);

@@ -2,9 +2,14 @@
 
 mod released;
 
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_harness::{Kind, Server, eventually};
 
 use crate::{SERVER, blank, join};
+
+pub(crate) fn has_latest_version(node: &Server) -> bool {
+    node.cluster_info("cluster_version") == ClusterVersion::LATEST.to_string()
+}
 
 #[test]
 fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
@@ -18,10 +23,10 @@ fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
 
     nodes[3].ok("CONFIG SET cluster-max-version 0");
     eventually("the latest version is in use", || {
-        nodes.iter().all(|node| node.cluster_info("cluster_version") == "7" && shows_zones(node))
+        nodes.iter().all(|node| has_latest_version(node) && shows_zones(node))
     });
     nodes[3].restart();
-    assert_eq!(nodes[3].cluster_info("cluster_version"), "7");
+    assert!(has_latest_version(&nodes[3]));
 }
 
 /// Every later release must open these files.

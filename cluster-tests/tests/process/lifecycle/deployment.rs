@@ -21,7 +21,8 @@ use super::{memory, pick, setting};
 /// By how many seconds a machine's clock may be ahead.
 pub(super) const CLOCK_ERRORS: [i64; 6] = [0, -90, 90, -7200, 7200, 30 * 86_400];
 
-const LAST_RELEASE_CLUSTER_VERSION: &str = "4";
+/// Low enough that a run covers the older protocols, and that its upgrade always raises the version.
+const HELD_CLUSTER_VERSION: &str = "4";
 
 pub(super) struct Node {
     pub(super) server: Server,
@@ -114,7 +115,7 @@ impl Deployment {
             vec![("io-threads", "3"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
         options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
         options.extend(self.persistence());
-        let has_preset = self.has(Sharded) && self.has(Full) && !self.is_upgrading();
+        let has_preset = self.has(Sharded) && self.has(Full) && !self.has(Held);
         let conditional = [
             // A busy machine must cause no failover or timeout that the step does not expect.
             (self.is_cluster(), ("cluster-failover-timeout", "3000")),
@@ -150,7 +151,7 @@ impl Deployment {
         self.has(Sharded) || self.has(Single)
     }
 
-    pub(super) fn is_upgrading(&self) -> bool {
+    fn is_upgrading(&self) -> bool {
         self.has(Mixed) || self.has(Held)
     }
 
@@ -202,16 +203,15 @@ impl Deployment {
             let count = if self.is_cluster() { ports.len() } else { 1 };
             options.extend(ports[..count].iter().map(|&(name, port)| (name, port.to_string())));
         }
-        if node.is_old && self.has(Held) {
-            options.insert("cluster-max-version", LAST_RELEASE_CLUSTER_VERSION.to_owned());
+        let is_held = node.is_old && self.has(Held);
+        if is_held {
+            options.insert("cluster-max-version", HELD_CLUSTER_VERSION.to_owned());
         }
-        if !node.is_old || self.has(Held) {
-            options.entry("memory-limit").or_insert(memory::process_limit(self, 1).to_string());
-        }
-        if !node.is_old {
+        options.entry("memory-limit").or_insert(memory::process_limit(self, 1).to_string());
+        if !is_held {
             options.insert("memcached-port", node.endpoint.memcached_port.to_string());
         }
-        if self.has(Closes) && !node.is_old {
+        if self.has(Closes) && !is_held {
             options.insert("proxy-uncertain", "close".to_owned());
         }
         options.extend(seed.map(|seed| match self.is_cluster() {

@@ -39,7 +39,7 @@ pub(super) enum Feature {
     Standby,
     /// Some nodes run the last release, until they are upgraded.
     Mixed,
-    /// Without a binary of that release, they are only held at its cluster version.
+    /// Without a binary of that release, they are held at an old cluster version.
     Held,
     /// `proxy-uncertain close`.
     Closes,
@@ -105,11 +105,6 @@ impl Plan {
 
         if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
             features.insert(Held);
-        }
-        if features.contains(&Mixed) {
-            // The last release could not hold the same data, and has no `memory-limit`.
-            features.remove(&Compressed);
-            features.remove(&Limited);
         }
         Self { features, steps }
     }

@@ -72,32 +72,24 @@ impl<'a> Run<'a> {
     pub(super) fn take(&mut self, step: &Step) {
         let begun = Instant::now();
         self.trace.push(step.name.to_owned());
-        self.allowance = Allowance { is_upgrading: self.deployment.is_upgrading(), ..Allowance::default() };
-        let is_mixed = self.deployment.has(Feature::Mixed) && self.deployment.is_cluster();
-        let is_current = self.deployment.is_cluster() && !self.deployment.is_upgrading();
+        let is_held = self.deployment.has(Feature::Held);
+        self.allowance = Allowance { is_held, ..Allowance::default() };
+        let is_current = self.deployment.is_cluster() && !is_held;
         if is_current && self.deployment.has(Feature::Sidecar) {
             self.sidecar.get_or_insert_with(|| self.deployment.start_sidecar());
         }
         let shared = is_current.then(|| Shared::change(&self.deployment, self.steps_taken()));
         memory::fill(&self.deployment, self.rng.next_u64());
         let evictions = memory::evictions(&self.deployment);
-        let search = (!self.deployment.is_upgrading())
-            .then(|| SearchLoad::start(&self.deployment, self.steps_taken()));
+        let search = (!is_held).then(|| SearchLoad::start(&self.deployment, self.steps_taken()));
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
-        let memcached = (!self.deployment.is_upgrading())
-            .then(|| MemcachedLoad::start(&self.deployment, self.steps_taken()));
+        let memcached = (!is_held).then(|| MemcachedLoad::start(&self.deployment, self.steps_taken()));
         // A standby that has missed the replacement of all nodes needs `follow` with a new address.
         let needs_standby = step.needs == [Feature::Standby] || step.name == "replace_nodes";
         if self.standby.is_some() && !needs_standby && self.rng.below(6) == 0 {
             self.without_standby(step);
         } else {
             (step.run)(self);
-        }
-        if is_mixed && self.allowance.disruption > Disruption::None {
-            // The last release answers UNCERTAIN to the requests that are pending at a handover.
-            self.allow(Disruption::Crash);
-            // Once removed from the single layout, its proxy port counts as sharded.
-            self.allowance.errors.extend(self.deployment.has(Feature::Single).then_some("CROSSSLOT"));
         }
         self.deployment.settle();
         let replaced =
@@ -130,7 +122,7 @@ impl<'a> Run<'a> {
 
     fn without_standby(&mut self, step: &Step) {
         self.note("the standby is down");
-        if self.deployment.is_upgrading() {
+        if self.deployment.has(Feature::Held) {
             // Below cluster version 5, a source cannot always prove that it has lost nothing.
             self.standby().may_lose = self.deployment.shards.len();
         }

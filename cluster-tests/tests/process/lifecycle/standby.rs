@@ -5,7 +5,7 @@ use nuthatch_harness::{Server, eventually, wait_for};
 use super::deployment::{Deployment, Node, configure};
 use super::memory;
 use super::model::{Data, Observation, TAGS, compare_copies};
-use super::plan::Feature::{Mixed, Sharded, Tls};
+use super::plan::Feature::{Sharded, Tls};
 
 pub(super) struct Standby {
     pub(super) node: Node,
@@ -41,8 +41,7 @@ impl Standby {
         let server = &self.node.server;
         let has_lost_slots = || server.find_info("standby_lost_slots").is_some_and(|lost| lost != "0");
         let compare = |data: &Data| Observation::read(server, &TAGS)?.compare(data);
-        // A source that runs the last release does not say that it went back.
-        if let Some(better) = self.must_keep.take().filter(|_| !deployment.has(Mixed)) {
+        if let Some(better) = self.must_keep.take() {
             eventually("the standby reports the loss", has_lost_slots);
             assert_eq!(compare(&better), Ok(()), "the standby keeps the better copy");
         }

@@ -6,7 +6,7 @@ use nuthatch_proto::resp::Frame;
 
 use super::deployment::Deployment;
 use super::model::{Data, Interval, Key, TAGS, TYPES, Type};
-use super::plan::Feature::{Full, Functions, Large, Mixed, Quotas, Sharded};
+use super::plan::Feature::{Full, Functions, Large, Quotas, Sharded};
 use super::plan::Features;
 use super::{filters, pick};
 
@@ -46,7 +46,7 @@ pub(super) fn write(deployment: &Deployment, data: &mut Data, rng: &mut Rng, n: 
         },
     ];
     lines.extend((key.kind == Type::Json).then(|| format!("JSON.ARRAPPEND {key} $ {n}")));
-    if key.kind == Type::List && !deployment.has(Mixed) {
+    if key.kind == Type::List {
         // A full rotation changes nothing.
         lines.push(format!("LMOVEM {key} {key} LEFT RIGHT COUNT 1000000 BULK"));
     }

@@ -8,6 +8,7 @@ use super::region::Region;
 use super::{RECOPIES, one_node, repeat};
 use crate::SERVER;
 use crate::subcommands::nuthatch;
+use crate::versions::has_latest_version;
 
 const LOST: &str = "standby_lost_slots";
 const SAVES: &[&str] = &["--save", "3600 1"];
@@ -162,7 +163,7 @@ fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
     let before = index();
     node.ok("CONFIG SET cluster-max-version 0");
     eventually("the version and the source's history are committed", || {
-        node.cluster_info("cluster_version") == "7" && index() >= before + 2
+        has_latest_version(&node) && index() >= before + 2
     });
     assert!(node.run(&import).starts_with("OK Already"));
     source.restart();

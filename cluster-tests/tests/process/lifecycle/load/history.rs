@@ -24,8 +24,8 @@ pub(crate) enum Disruption {
 #[derive(Debug, Default)]
 pub(crate) struct Allowance {
     pub(crate) disruption: Disruption,
-    /// Whether the step began below the latest cluster version.
-    pub(crate) is_upgrading: bool,
+    /// Whether the step began while the cluster was held at an old version.
+    pub(crate) is_held: bool,
     /// Whether each key may lose one run of acknowledged writes.
     pub(crate) loses_writes: bool,
     /// Whether a write may be lost that was read, but not yet stored and acknowledged.
@@ -143,7 +143,7 @@ impl History {
             self.check_order(Sink::Queue, jobs)?;
         }
         // Below cluster version 5, an entry node that shuts down cannot cancel a blocked pop.
-        let is_old_proxy = is_proxied && allowance.is_upgrading;
+        let is_old_proxy = is_proxied && allowance.is_held;
         let drops_replies =
             allowance.disruption >= if is_old_proxy { Disruption::Shutdown } else { Disruption::Crash };
         if !drops_replies || lost_jobs.len() > self.unanswered_pops {

@@ -10,7 +10,8 @@ use crate::lifecycle::deployment::{CLOCK_ERRORS, Node};
 use crate::lifecycle::load::Disruption;
 use crate::lifecycle::model::{Key, TAGS, Type, Value};
 use crate::lifecycle::pick;
-use crate::lifecycle::plan::Feature::{Limited, Mixed};
+use crate::lifecycle::plan::Feature::Limited;
+use crate::versions::has_latest_version;
 
 impl Run<'_> {
     fn allow_crash(&mut self, nodes: &[usize]) {
@@ -91,9 +92,6 @@ pub(super) fn restart(run: &mut Run<'_>) {
 
 /// Signals each node once the previous one has exited or is waiting, as may happen when a chart is uninstalled.
 pub(super) fn stop_cluster(run: &mut Run<'_>) {
-    if run.deployment.has(Mixed) {
-        return run.note("nodes of the last release would wait for each other");
-    }
     let mut nodes = Vec::from_iter(0..run.deployment.nodes.len());
     nodes.sort_by_cached_key(|_| run.rng.next_u64());
     run.note(format!("nodes {nodes:?}, primaries {:?}", run.deployment.primaries()));
@@ -141,9 +139,7 @@ pub(super) fn upgrade(run: &mut Run<'_>) {
         run.deployment.settle();
     }
     if run.deployment.is_cluster() {
-        eventually("the cluster has the latest version", || {
-            run.deployment.servers().all(|server| server.cluster_info("cluster_version") == "7")
-        });
+        eventually("the cluster has the latest version", || run.deployment.servers().all(has_latest_version));
     }
 }
 
