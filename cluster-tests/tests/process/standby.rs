@@ -45,6 +45,10 @@ fn three_shards_replicate_to_five_while_both_sides_reshard_and_fail_over() {
     let load = Load::start(&[&active]);
     standby.run("follow", &active.address());
     for (is_cut, first) in [(false, 500), (true, 1500)] {
+        // After two failovers, no node has the log from before the first one's resync.
+        if is_cut {
+            standby.await_every_slot();
+        }
         active.link.cut(is_cut);
         for region in [&mut active, &mut standby] {
             region.migrate(first..=first + 999, region.owner(16383));
