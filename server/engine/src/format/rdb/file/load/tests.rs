@@ -337,12 +337,16 @@ proptest! {
 
     #[test]
     fn a_damaged_file_is_refused_or_read(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-        let mut bench = Bench::new();
-        bench.run("SET a 1 PX 500");
-        bench.run("ZADD z 1 a 2 b");
-        bench.run("HSET h f v");
-        bench.run("RPUSH l some-longer-text-that-is-there some-longer-text-that-is-there");
-        let mut file = saved(&mut bench, |_| {});
+        // Saved once for all cases, because a save visits every slot.
+        static FILE: std::sync::LazyLock<Vec<u8>> = std::sync::LazyLock::new(|| {
+            let mut bench = Bench::new();
+            bench.run("SET a 1 PX 500");
+            bench.run("ZADD z 1 a 2 b");
+            bench.run("HSET h f v");
+            bench.run("RPUSH l some-longer-text-that-is-there some-longer-text-that-is-there");
+            saved(&mut bench, |_| {})
+        });
+        let mut file = FILE.clone();
         let at = at.index(file.len());
         let same = file[at] == byte;
         file[at] = byte;
