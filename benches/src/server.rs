@@ -265,6 +265,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs CPU times in /proc"]
     fn this_process_has_used_time_and_memory() {
         let me = std::process::id();
         assert!(tree(me).contains(&me));

@@ -49,13 +49,18 @@ pub fn run_by(program: &str, arguments: &[&str], command: &Command) -> Command {
 }
 
 /// The same command for a process that is killed when the thread ends that started it, however that ends: also by `kill -9`, after which
-/// nobody could clean up. Only a process can ask for that itself, and `setpriv` of util-linux does before it becomes the server.
+/// nobody could clean up.
 ///
 /// It is in a process group of its own, so that a Ctrl-C in a terminal is the harness' alone, which then ends the run in order.
-pub fn bound(command: &Command) -> Command {
-    let mut bound = run_by("setpriv", &["--pdeathsig", "KILL"], command);
-    bound.process_group(0);
-    bound
+pub fn bound(mut command: Command) -> Command {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::process::{Signal, set_parent_process_death_signal};
+        // SAFETY: the closure makes one system call, and neither allocates nor locks, so it may run between fork and exec.
+        unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+    }
+    command.process_group(0);
+    command
 }
 
 #[cfg(test)]
@@ -70,12 +75,11 @@ mod tests {
     fn a_server_does_not_outlive_who_started_it() {
         let mut server = Command::new("sh");
         server.args(["-c", "echo; exec sleep 60"]);
-        let mut server = bound(&server);
+        let mut server = bound(server);
         server.stdout(Stdio::piped());
         let launcher = Launcher::start();
-        let start = || launcher.spawn(server).expect("util-linux is there");
+        let start = || launcher.spawn(server).expect("there is a shell");
         let mut child = thread::scope(|scope| scope.spawn(start).join()).expect("it started one");
-        // Whoever has something to say runs, and not `setpriv` any more.
         child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it says something");
         assert!(matches!(child.try_wait(), Ok(None)), "who asked for it has ended, and it goes on");
         drop(launcher);

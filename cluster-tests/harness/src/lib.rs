@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 pub use cluster::{Cluster, Node, Shape};
 pub use connection::{AsyncConnection, Connection};
-pub use machine::Machine;
+pub use machine::{Machine, compile_library};
 pub use peer::Peer;
 pub use ports::{free_dev_ports, free_port, free_ports, lock_released_ports};
 pub use process::Process;

@@ -1,12 +1,13 @@
 //! The machine under a server: a wall clock that can be set, a disk that can be full, and a boot ID.
 //!
-//! A preloaded library (`machine.c`) fakes them, so this works with any release. It needs Linux and a C compiler.
+//! A preloaded library (`machine.c`) fakes them, so this works with any release. It needs glibc and a C compiler.
 
-use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
+use std::{env, fs};
 
 use tempfile::TempDir;
 
@@ -14,14 +15,30 @@ use crate::{Kind, Server};
 
 const WRITABLE: &str = "the temporary directory is writable";
 
-static LIBRARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let directory = TempDir::new().expect(WRITABLE);
-    fs::write(directory.path().join("machine.c"), include_str!("machine.c")).expect(WRITABLE);
-    let arguments = ["-shared", "-fPIC", "-o", "machine.so", "machine.c"];
-    let status = Command::new("cc").args(arguments).current_dir(&directory).status();
-    assert!(status.expect("a C compiler is installed").success(), "machine.c does not compile");
-    fs::read(directory.path().join("machine.so")).expect("the compiler wrote it")
-});
+static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| compile_library("machine", include_str!("machine.c")));
+
+/// Compiles C source for [`Server::preload`], and returns the library's path.
+///
+/// The library lies beside this program, because the temporary directory may be mounted `noexec`.
+///
+/// # Panics
+/// Without glibc, or if the compiler fails.
+pub fn compile_library(name: &str, source: &str) -> PathBuf {
+    if !cfg!(target_env = "gnu") {
+        panic!("{name}.so replaces functions of glibc, which this system does not use");
+    }
+    let program = env::current_exe().expect("this program has a path");
+    let output = program.parent().expect("a program is in a directory");
+    let work = TempDir::new_in(output).expect("the build directory is writable");
+    fs::write(work.path().join("library.c"), source).expect("the build directory is writable");
+    let arguments = ["-shared", "-fPIC", "-o", "library.so", "library.c", "-ldl"];
+    let status = Command::new("cc").args(arguments).current_dir(&work).status();
+    assert!(status.expect("a C compiler is installed").success(), "{name}.c does not compile");
+    // A rename leaves the old file to the servers that have loaded it.
+    let library = output.join(format!("{name}.so"));
+    fs::rename(work.path().join("library.so"), &library).expect("the build directory is writable");
+    library
+}
 
 /// The surroundings of the servers that [`Self::start`] starts.
 #[derive(Debug)]
@@ -35,7 +52,6 @@ impl Machine {
     /// A machine whose wall clock is ahead by so many seconds.
     pub fn new(clock_error: i64) -> Self {
         let directory = TempDir::with_prefix("nuthatch-machine-").expect(WRITABLE);
-        fs::write(directory.path().join("machine.so"), &*LIBRARY).expect(WRITABLE);
         let mut machine = Self { directory, clock_error, boots: 0 };
         machine.set_clock_error(clock_error);
         machine.reboot();
@@ -57,7 +73,7 @@ impl Machine {
             server.add_listeners();
         }
         server.set_variable("MACHINE", &directory.to_string());
-        server.set_variable("LD_PRELOAD", &format!("{directory}/machine.so"));
+        server.preload(&LIBRARY);
         server
     }
 

@@ -25,7 +25,7 @@ impl Process {
     }
 
     /// Like [`spawn`](Self::spawn), but the kernel also kills the child if this process is killed. Needs Linux.
-    pub fn spawn_bound(launcher: &Launcher, command: &Command, log: &Path) -> io::Result<Self> {
+    pub fn spawn_bound(launcher: &Launcher, command: Command, log: &Path) -> io::Result<Self> {
         Ok(Self { child: launcher.spawn(redirect(bound(command), log)?)?, log: log.to_owned() })
     }
 
@@ -52,11 +52,12 @@ impl Process {
         self.child.id()
     }
 
-    /// The most resident memory that it has had, in bytes; 0 once it has ended.
-    pub fn peak_resident(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-        line.and_then(|kilobytes| kilobytes.parse().ok()).unwrap_or(0) * 1024
+    /// The most resident memory that it has had, in bytes. `None` if it has ended, or if the kernel lacks the figure, as gVisor does.
+    pub fn peak_resident(&self) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+        let kibibytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+        Some(kibibytes * 1024)
     }
 
     /// The contents of the log file.

@@ -162,11 +162,19 @@ impl Server {
         self.environment.push((variable.to_owned(), value.to_owned()));
     }
 
+    /// Preloads a shared library from the next start on.
+    pub fn preload(&mut self, library: &Path) {
+        // The loader splits `LD_PRELOAD` at spaces, which the directory may contain.
+        self.set_variable("LD_LIBRARY_PATH", &library.parent().expect("a directory").to_string_lossy());
+        self.set_variable("LD_PRELOAD", &library.file_name().expect("a file").to_string_lossy());
+    }
+
     /// The command line for a node in its directory.
     fn invocation(&self, port: u16) -> Command {
         let mut command = Command::new(&self.binary);
         if self.kind != Kind::Peer {
-            command.arg("server");
+            // The defaults follow the machine's cores and its cgroup, in which other tests' servers run too.
+            command.args(["server", "--io-threads", "2", "--memory-limit", "0"]);
         }
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
         command.args(match self.kind {
@@ -222,20 +230,39 @@ impl Server {
 
     /// Kills it, as `kill -9` does.
     pub fn kill(&mut self) {
-        self.killed_peak = AtomicU64::new(self.peak_resident());
-        self.process = None;
+        if let Some(peak) = self.process.take().and_then(|process| process.peak_resident()) {
+            self.killed_peak.fetch_max(peak, Relaxed);
+        }
     }
 
     /// The most resident memory, in bytes, of its process and of those that it has killed.
+    ///
+    /// # Panics
+    /// If the kernel has reported no peak.
+    #[track_caller]
     pub fn peak_resident(&self) -> u64 {
-        self.process.as_ref().map_or(0, Process::peak_resident).max(self.killed_peak.load(Relaxed))
+        let running = self.process.as_ref().and_then(Process::peak_resident);
+        let peak = self.killed_peak.load(Relaxed).max(running.unwrap_or(0));
+        assert!(peak > 0, "the server on port {} has ended, or this kernel reports no VmHWM", self.port);
+        peak
+    }
+
+    /// The resident memory that INFO shows, in bytes.
+    ///
+    /// # Panics
+    /// If the server cannot read the figure.
+    #[track_caller]
+    pub fn resident(&self) -> u64 {
+        let resident = self.number("used_memory_rss");
+        assert!(resident > 0, "the server on port {} cannot read its resident memory", self.port);
+        resident
     }
 
     /// Lowers the peak to the present resident memory.
     pub fn reset_peak_resident(&self) {
         self.killed_peak.store(0, Relaxed);
         if let Some(process) = &self.process {
-            std::fs::write(format!("/proc/{}/clear_refs", process.id()), "5").expect("the process is ours");
+            fs::write(format!("/proc/{}/clear_refs", process.id()), "5").expect("the kernel has clear_refs");
         }
     }
 

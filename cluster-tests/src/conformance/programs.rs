@@ -5,8 +5,10 @@
 use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::Trouble;
 
@@ -52,21 +54,20 @@ pub fn run_within(command: &mut Command, limit: Duration) -> Result<Printed, Tro
     while child.try_wait().map_err(Trouble::when(format!("waiting for {what}")))?.is_none() {
         if begun.elapsed() > limit {
             finished = false;
-            kill_group(child.id());
+            kill_group(&child);
         }
         std::thread::sleep(Duration::from_millis(50));
     }
     // What it leaves behind would hold ports and its output open.
-    kill_group(child.id());
+    kill_group(&child);
     let bytes = reader.join().unwrap_or_default();
     Ok(Printed { text: String::from_utf8_lossy(&bytes).into_owned(), finished })
 }
 
 /// Kills what is left of a group of processes.
-fn kill_group(leader: u32) {
-    let mut command = Command::new("kill");
-    command.args(["-9", "--", &format!("-{leader}")]).stdout(Stdio::null()).stderr(Stdio::null());
-    let _ = command.status();
+fn kill_group(leader: &Child) {
+    // The group may be empty already.
+    let _ = kill_process_group(Pid::from_child(leader), Signal::KILL);
 }
 
 #[cfg(test)]

@@ -267,6 +267,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs all of 127.0.0.0/8"]
     fn who_has_a_key_for_the_moment_is_asked_at_once() {
         let (answer, caller) = ask_of_moved(&["GET k"], "+OK\r\n$1\r\n7\r\n");
         let answer = answer.expect("it is there");
@@ -275,6 +276,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs all of 127.0.0.0/8"]
     fn what_is_watched_is_asked_of_one_node_only() {
         let (answer, _) = ask_of_moved(&["WATCH k", "GET k"], "+OK\r\n+OK\r\n$1\r\n7\r\n");
         assert_eq!(answer.expect_err("it is elsewhere"), Answer::Moved);

@@ -303,7 +303,7 @@ impl Cluster {
         if *network == Network::Namespaces {
             command = Namespaces::within(number, &command);
         }
-        let child = Process::spawn_bound(&self.launcher, &command, &node.place.directory.join("log"));
+        let child = Process::spawn_bound(&self.launcher, command, &node.place.directory.join("log"));
         let child = child.map_err(Trouble::when(doing()))?;
         // One whose disk failed was to end with a word.
         let ended = node.child.lock().replace(child).and_then(|mut last| last.status());
@@ -344,11 +344,7 @@ impl Cluster {
 
     /// The most memory that one of the processes has taken, in KiB, of those that have been killed too.
     pub fn memory(&self) -> u64 {
-        let most = |node: &Node| {
-            let status = fs::read_to_string(format!("/proc/{}/status", node.process()?)).ok()?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-            line.trim().split(' ').next()?.parse().ok()
-        };
+        let most = |node: &Node| Some(node.child.lock().as_ref()?.peak_resident()? / 1024);
         self.nodes.iter().filter_map(most).max().unwrap_or(0).max(self.peak.load(Ordering::Relaxed))
     }
 

@@ -198,6 +198,18 @@ mod tests {
     }
 
     #[test]
+    fn a_run_without_a_peak_of_memory_fails() {
+        for (memory, is_kept) in [(0, false), (1 << 20, true), (2 << 20, false)] {
+            let history = History::new(Setting { memory, ..setting("kill") });
+            assert_eq!(
+                testing::is_kept(&history, "no node takes more memory"),
+                Some(is_kept),
+                "{memory} KiB"
+            );
+        }
+    }
+
+    #[test]
     fn a_run_that_shows_nothing_keeps_no_promise() {
         let faults = [Fault { shards: vec![0], from: 3_000_000, to: 4_000_000, ..Fault::default() }];
         let operations = [write(1, 10, 20), read(Some(1), 5_000_000, 5_000_001)];

@@ -115,6 +115,8 @@ impl Target {
             Self::Nuthatch => {
                 command.arg("server");
                 more("io-threads", "4");
+                // The nodes share a cgroup, so each would count the others' memory against its limit.
+                more("memory-limit", "0");
                 if mode == Mode::InSync {
                     more("cluster-durability", "insync");
                 }

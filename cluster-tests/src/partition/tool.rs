@@ -113,7 +113,7 @@ impl Task {
             let mut said = File::options().create(true).append(true).open(log)?;
             writeln!(said, "\n{command:?}")?;
             let begin = said.metadata()?.len();
-            let mut command = launch::bound(&command);
+            let mut command = launch::bound(command);
             command.stdin(Stdio::piped()).stderr(said.try_clone()?).stdout(said);
             Ok((command.spawn()?, begin))
         };
@@ -208,8 +208,7 @@ fn begun(said: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::symlink;
 
     use tempfile::TempDir;
 
@@ -233,8 +232,8 @@ mod tests {
         let missing = find(&[name], &server).expect_err("nobody has it");
         assert!(missing.0.contains(name) && missing.0.contains("PATH"), "{missing}");
         let tool = directory.path().join(name);
-        fs::write(&tool, "#!/bin/sh\n").expect("writable");
-        fs::set_permissions(&tool, PermissionsExt::from_mode(0o755)).expect("it is ours");
+        // A script would not run in a temporary directory that is mounted `noexec`.
+        symlink("/bin/sh", &tool).expect("writable");
         assert_eq!(find(&["nuthatch-nor-this", name], &server).expect("it is there"), tool);
     }
 

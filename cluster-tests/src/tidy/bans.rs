@@ -50,7 +50,7 @@ const EVERYWHERE: [Ban; 5] = [
     ("todo!", "finish it, or return an error that says what is missing"),
     ("unimplemented!", "finish it, or return an error that says what is missing"),
     ("dbg!", "remove it"),
-    ("#[ignore]", "fix the test, or name the program it needs: #[ignore = \"needs ...\"]"),
+    ("#[ignore]", "say why it is in the slow tier: #[ignore = \"slow\"] or #[ignore = \"needs ...\"]"),
     ("#[allow(", "use #[expect(..., reason = \"...\")]"),
 ];
 
@@ -63,7 +63,9 @@ const FROZEN: [Ban; 4] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 17] = [
+const UNSAFE_FILES: [&str; 18] = [
+    // One system call between fork and exec.
+    "cluster-tests/harness/src/launch.rs",
     // One call of a function that needs AVX2.
     "server/search/src/vector/kernel.rs",
     // Pointers of six bytes, for small collections.

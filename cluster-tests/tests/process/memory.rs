@@ -14,7 +14,7 @@ fn value(key: usize) -> String {
 /// Stores 60 MB in strings, small hashes and the chunks of one list, and deletes nine tenths of the keys.
 fn fragment(options: &[&str]) -> (Server, u64) {
     let server = Server::standalone(SERVER, &[&["--hash-max-listpack-value", "1000"], options].concat());
-    let (mut client, empty) = (server.connect(), server.number("used_memory_rss"));
+    let (mut client, empty) = (server.connect(), server.resident());
     let mut run = |keys: &mut dyn Iterator<Item = usize>, commands: &[&str]| {
         for batch in keys.collect::<Vec<_>>().chunks(100) {
             let request = |key: usize, command: &str| {
@@ -35,7 +35,7 @@ fn fragment(options: &[&str]) -> (Server, u64) {
 }
 
 fn is_compact(server: &Server, empty: u64) -> bool {
-    server.number("used_memory_rss") < empty + 30 * MB
+    server.resident() < empty + 30 * MB
 }
 
 fn check_data(server: &Server) {

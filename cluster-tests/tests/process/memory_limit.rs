@@ -214,7 +214,7 @@ fn reads_go_on_while_a_pause_keeps_the_node_from_evicting() {
     server.await_text("INFO memory", "memory_state:exhausted");
     assert_eq!(server.run("STRLEN key4999"), "10000");
     server.ok("CLIENT UNPAUSE");
-    eventually("the process shrinks", || server.number("used_memory_rss") < 48 << 20);
+    eventually("the process shrinks", || server.resident() < 48 << 20);
 }
 
 #[test]

@@ -100,14 +100,9 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
 /// Returns the file that names the fault.
 #[cfg(target_os = "linux")]
 pub(crate) fn restart_with_faulty_disk(server: &mut Server) -> std::path::PathBuf {
-    let (library, fault) = (server.dir().join("disk.so"), server.dir().join("fault"));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/src/partition/disk.c");
-    let built = std::process::Command::new("cc")
-        .args(["-shared", "-fPIC", source, "-ldl", "-o"])
-        .arg(&library)
-        .status();
-    assert!(built.expect("a C compiler").success());
-    server.restart_with("LD_PRELOAD", library.to_str().expect("a UTF-8 path"));
+    let library = nuthatch_harness::compile_library("disk", include_str!("../../src/partition/disk.c"));
+    let fault = server.dir().join("fault");
+    server.preload(&library);
     server.restart_with("DISK_FAULT", fault.to_str().expect("a UTF-8 path"));
     fault
 }

@@ -39,7 +39,9 @@ struct Server {
 impl Server {
     fn start(options: &[&str]) -> Self {
         let fixed = ["--port", "0", "--bind", "127.0.0.1", "--loglevel", "nothing", "--io-threads", "2"];
-        let arguments: Vec<_> = fixed.iter().chain(options).map(|&word| word.to_owned()).collect();
+        // By default, the other tests' memory would count against a cgroup's limit.
+        let words = fixed.iter().chain(&["--memory-limit", "0"]).chain(options);
+        let arguments: Vec<_> = words.map(|&word| word.to_owned()).collect();
         let config = match Config::from_arguments(&arguments) {
             Ok(Request::Run(config)) => *config,
             other => panic!("{other:?}"),
@@ -84,6 +86,7 @@ fn refusal(options: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs ip_nonlocal_bind off"]
 fn a_node_that_cannot_start_names_the_option_at_fault() {
     let absent = refusal(&["--port", "0", "--bind", "192.0.2.1"]);
     assert!(absent.starts_with("option 'bind': cannot listen on 192.0.2.1:0: "), "{absent}");
@@ -296,6 +299,7 @@ fn connections_end_when_they_should() {
 }
 
 #[test]
+#[ignore = "needs all of 127.0.0.0/8, and ip_nonlocal_bind off"]
 fn the_node_moves_to_another_port_and_address() {
     let server = Server::start(&[]);
     let mut client = server.connect();

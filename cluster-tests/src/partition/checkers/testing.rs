@@ -20,7 +20,7 @@ pub(crate) fn setting(again: &str) -> Setting {
         stall: 0,
         again: again.to_owned(),
         moves: false,
-        memory: 0,
+        memory: 1024,
         tally: Default::default(),
     }
 }

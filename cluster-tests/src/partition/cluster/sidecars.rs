@@ -34,7 +34,7 @@ impl Cluster {
             for (name, value) in &self.layout.wanted {
                 command.arg(format!("--{name}")).arg(value);
             }
-            let child = Process::spawn_bound(&self.launcher, &command, &sidecar.place.directory.join("log"));
+            let child = Process::spawn_bound(&self.launcher, command, &sidecar.place.directory.join("log"));
             *sidecar.child.lock() = Some(child.map_err(Trouble::when("starting a proxy-only node"))?);
         }
         self.await_sidecars()

@@ -444,15 +444,13 @@ impl<'history> Verdicts<'history> {
 
     pub(super) fn of_nodes(&mut self) {
         let History { setting, troubles, .. } = self.history;
-        if setting.memory > 0 {
-            let allowed = self.scenarios.iter().map(|scenario| scenario.memory_max()).max().unwrap_or(1);
-            let evidence = format!("{} MiB at most, {allowed} GiB allowed", setting.memory >> 10);
-            self.promise(
-                "no node takes more memory than its data explains",
-                setting.memory <= allowed << 20,
-                evidence,
-            );
-        }
+        let allowed = self.scenarios.iter().map(|scenario| scenario.memory_max()).max().unwrap_or(1);
+        let evidence = match setting.memory {
+            0 => "the kernel reported no peak memory (VmHWM)".to_owned(),
+            peak => format!("{} MiB at most, {allowed} GiB allowed", peak >> 10),
+        };
+        let is_kept = (1..=allowed << 20).contains(&setting.memory);
+        self.promise("no node takes more memory than its data explains", is_kept, evidence);
         let whole = "the cluster became whole after each fault, no process ended, the copies are equal";
         self.promise(whole, troubles.is_empty(), format!("{} troubles", troubles.len()));
     }

@@ -49,9 +49,7 @@ pub(super) fn with_higher_limit<T>(servers: &[&Server], work: impl FnOnce() -> T
     }
     for (server, _) in limits {
         eventually("the process shrinks to its limit", || {
-            server.info("memory_state") == "steady" && {
-                server.number("used_memory_rss") < server.number("memory_limit")
-            }
+            server.info("memory_state") == "steady" && { server.resident() < server.number("memory_limit") }
         });
         server.reset_peak_resident();
     }
@@ -192,7 +190,7 @@ pub(super) fn check_evictions(deployment: &Deployment, before: &BTreeMap<String,
 fn check_is_full(deployment: &Deployment, server: &Server) {
     if deployment.has(Limited) {
         // The data has given way to any backlog and buffers that the step has needed.
-        let taken = server.peak_resident().max(server.number("used_memory_rss"));
+        let taken = server.peak_resident().max(server.resident());
         let is_full = taken > server.number("memory_limit") / 4 * 3
             && server.number("mem_data") > server.number("mem_data_limit") / 4;
         assert!(is_full, "keys were evicted while memory is free: {}", server.run("INFO memory"));

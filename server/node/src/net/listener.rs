@@ -268,6 +268,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs ip_nonlocal_bind off"]
     fn an_address_with_a_dash_may_be_absent() {
         let listeners =
             listen(&settings(&["--port", "0", "--bind", "127.0.0.1", "-192.0.2.1"]), 0).expect("listening");
@@ -278,6 +279,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs all of 127.0.0.0/8"]
     fn a_port_that_is_chosen_is_the_same_everywhere() {
         let listeners =
             listen(&settings(&["--port", "0", "--bind", "127.0.0.1", "127.0.0.2", "127.0.0.3"]), 0)

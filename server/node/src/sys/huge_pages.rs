@@ -61,11 +61,11 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs THP_enabled in /proc/self/status, as in Linux 5.0"]
     fn the_kernel_shows_that_they_are_off() {
         let _still = SWITCH.lock();
         let status = std::fs::read_to_string("/proc/self/status").expect("the process's own status");
-        // Kernels before 5.0 do not show the line.
         let shown = status.lines().find_map(|line| line.strip_prefix("THP_enabled:"));
-        assert!(shown.is_none_or(|shown| shown.trim() == "0"), "{shown:?}");
+        assert_eq!(shown.map(str::trim), Some("0"));
     }
 }

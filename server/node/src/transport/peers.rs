@@ -361,6 +361,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs all of 127.0.0.0/8"]
     async fn connections_come_from_the_address_that_was_chosen() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = PeerAddress::new("127.0.0.1", listener.local_addr().unwrap().port());

@@ -160,6 +160,7 @@ mod tests {
     use crate::cluster::metadata::register::is_local;
 
     #[test]
+    #[ignore = "needs ip_nonlocal_bind off"]
     fn only_addresses_of_this_machine_are_local() {
         assert!(is_local("127.0.0.1"));
         assert!(is_local("some-name.example"));
