@@ -4,13 +4,17 @@
 dev *arguments:
     cargo run --release -- dev {{arguments}}
 
-# All tests.
+# The quick tier of the tests.
 test:
     cargo test --workspace
 
+# The slow tier.
+test-slow:
+    .ci/run slow
+
 # The tests that need Redis or Valkey.
 test-peers:
-    .ci/peers cargo test --workspace --tests -- --ignored
+    .ci/peers cargo test --workspace --test process -- --ignored
 
 # What must pass before a change is taken, without the slow half.
 check:
@@ -40,8 +44,8 @@ compare *arguments:
 
 # CI's check of instruction counts. --update writes a new baseline.
 instructions *arguments:
-    CARGO_INCREMENTAL=0 cargo build --workspace --profile test --examples --bins
-    target/debug/compare instructions target/debug/nuthatch {{arguments}}
+    cargo build --workspace --profile optimised --bins --test protocols
+    target/optimised/compare instructions target/optimised/nuthatch {{arguments}}
 
 # The rules of the house alone.
 tidy:

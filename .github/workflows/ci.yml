@@ -25,6 +25,7 @@ jobs:
         # These modes need no peers from conda-forge, and no instruction baseline.
         include:
           - { mode: fast, runner: ubuntu-24.04-arm }
+          - { mode: slow, runner: ubuntu-24.04-arm }
           - { mode: faults, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 65
@@ -79,6 +80,7 @@ jobs:
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
           cargo "+$version" check --workspace --all-targets --locked
+          cargo "+$version" check --workspace --test '*' --locked
 
   deny:
     name: licences and advisories

@@ -28,7 +28,7 @@ const SAMPLING: &str = "nuthatch_node::dispatch::account::sampling::sample_reque
 /// Compares the instructions of four requests with benches/instructions.txt
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// A server of the test profile, built with CARGO_INCREMENTAL=0
+    /// A server built with `--profile optimised`
     binary: String,
     /// Write the counts to the file instead
     #[arg(long)]

@@ -345,6 +345,7 @@ impl Drop for Session {
     }
 }
 
+#[cfg(feature = "_paused-clock")]
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;

@@ -1,4 +1,4 @@
-//! Tests of real server processes: `cargo test --test process`.
+//! The slow tier's tests of real server processes: `cargo test --test process`.
 //!
 //! The node's manifest declares this target, so that it tests the `nuthatch` binary and builds no simulator.
 
@@ -74,7 +74,11 @@ use std::path::Path;
 
 use nuthatch_harness::{Cluster, Server, Shape};
 
-const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch");
+/// `.ci/run` names an optimised server. Optimising these tests with it would take minutes, and gain seconds.
+const SERVER: &str = match option_env!("NUTHATCH_TEST_SERVER") {
+    Some(path) => path,
+    None => env!("CARGO_BIN_EXE_nuthatch"),
+};
 
 /// The error of a change while the metadata group elects a leader. The change may have been applied.
 const ELECTION: &[&str] = &["change may still be"];

@@ -2,8 +2,8 @@
 //!
 //! Most are kept by the machines and the topology, some by whoever drives them: the simulations' worlds, or `server/node`.
 //!
-//! Only with the feature `mutations`, which the cluster tests ask for; without it [`Rules`] is empty, and asking it is a
-//! constant. A rule that nobody notices missing is either no rule or not tested.
+//! A rule can be broken only in a build with debug assertions or the feature `mutations`. In any other, asking [`Rules`]
+//! is a constant. A rule that nobody notices missing is either no rule or not tested.
 
 #[cfg(feature = "mutations")]
 use std::sync::OnceLock;
@@ -164,6 +164,9 @@ impl Mutation {
     }
 }
 
+/// The simulations do not need the feature, which would make the tests compile the server a second time.
+const CAN_BREAK: bool = cfg!(any(debug_assertions, feature = "mutations"));
+
 /// What this process does without from its start to its end.
 #[cfg(feature = "mutations")]
 static TAKEN: OnceLock<Mutation> = OnceLock::new();
@@ -172,7 +175,6 @@ static TAKEN: OnceLock<Mutation> = OnceLock::new();
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(feature = "mutations"), derive(Default))]
 pub struct Rules {
-    #[cfg(feature = "mutations")]
     broken: Option<Mutation>,
 }
 
@@ -186,8 +188,14 @@ impl Default for Rules {
 
 impl Rules {
     /// All rules but one.
-    #[cfg(feature = "mutations")]
+    ///
+    /// # Panics
+    /// If this build cannot break a rule.
     pub fn without(rule: Option<Mutation>) -> Self {
+        assert!(
+            CAN_BREAK || rule.is_none(),
+            "breaking a rule needs debug assertions or the feature `mutations`"
+        );
         Self { broken: rule }
     }
 
@@ -203,15 +211,10 @@ impl Rules {
     pub const fn take_away(_: Mutation) {}
 
     /// Whether that rule is to be broken.
-    #[cfg(feature = "mutations")]
-    pub fn broken(self, rule: Mutation) -> bool {
-        self.broken == Some(rule)
-    }
-
-    /// Whether that rule is to be broken.
-    #[cfg(not(feature = "mutations"))]
-    pub const fn broken(self, _: Mutation) -> bool {
-        false
+    #[inline]
+    pub const fn broken(self, rule: Mutation) -> bool {
+        // `PartialEq` is not available in a `const fn`.
+        CAN_BREAK && matches!(self.broken, Some(broken) if broken as u8 == rule as u8)
     }
 }
 

@@ -134,7 +134,6 @@ impl Topology {
     }
 
     /// The same, and what comes of it goes by those rules.
-    #[cfg(feature = "mutations")]
     pub fn ruled_by(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
