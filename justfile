@@ -14,7 +14,8 @@ test-slow:
 
 # The tests that need Redis or Valkey.
 test-peers:
-    .ci/peers cargo test --workspace --test process -- --ignored
+    cargo build --profile optimised
+    NUTHATCH_TEST_SERVER=$PWD/target/optimised/nuthatch .ci/peers cargo test --workspace --test process -- --ignored
 
 # What must pass before a change is taken, without the slow half.
 check:

@@ -79,7 +79,7 @@ jobs:
       - run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$version" --profile minimal
-          cargo "+$version" check --workspace --all-targets --locked
+          cargo "+$version" check --workspace --all-targets --locked --features nuthatch-client/_paused-clock,nuthatch-cluster/mutations
           cargo "+$version" check --workspace --test '*' --locked
 
   deny:

@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const HARNESS: &str = env!("CARGO_BIN_EXE_partition");
 
-/// The verdicts that depend neither on the machine's speed nor on its kernel. `.ci/partition` checks all of them.
+/// The verdicts that judge no outage, latency or memory. `.ci/partition` checks all of them.
 const SAFETY_VERDICTS: [&str; 7] = [
     "something was broken while clients were at work",
     "no acknowledged write is lost",

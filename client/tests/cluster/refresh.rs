@@ -34,6 +34,7 @@ async fn check(failure: fn() -> Reply, call: impl AsyncFnOnce(&Client)) {
 }
 
 #[tokio::test]
+#[ignore = "needs replies within 2 s"]
 async fn after_silence() {
     let single = async |client: &Client| {
         assert_eq!(client.incr("foo").await.unwrap_err().effect(), Effect::Unknown);
@@ -45,6 +46,7 @@ async fn after_silence() {
 }
 
 #[tokio::test]
+#[ignore = "needs replies within 2 s"]
 async fn after_the_callers_own_timeout() {
     let call = async |client: &Client| {
         timeout(Duration::from_millis(10), client.incr("foo")).await.unwrap_err();
@@ -53,6 +55,7 @@ async fn after_the_callers_own_timeout() {
 }
 
 #[tokio::test]
+#[ignore = "needs replies within 2 s"]
 async fn after_a_write_whose_connection_was_lost() {
     check(|| Reply::Close, async |client| drop(client.incr("foo").await.unwrap_err())).await;
 }

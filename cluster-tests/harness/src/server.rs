@@ -174,7 +174,11 @@ impl Server {
         let mut command = Command::new(&self.binary);
         if self.kind != Kind::Peer {
             // The defaults follow the machine's cores and its cgroup, in which other tests' servers run too.
-            command.args(["server", "--io-threads", "2", "--memory-limit", "0"]);
+            command.args(["server", "--memory-limit", "0"]);
+            // A proxy-only node has one thread on every machine.
+            if !self.options.iter().any(|option| option == "--proxy-only") {
+                command.args(["--io-threads", "2"]);
+            }
         }
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);
         command.args(match self.kind {

@@ -290,6 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs all of 127.0.0.0/8"]
     async fn a_link_is_cut_in_one_direction() {
         let [one, other] = [1, 2].map(|last| IpAddr::from([127, 0, 77, last]));
         let all = Links::new(vec![one, other], None);

@@ -50,7 +50,7 @@ const EVERYWHERE: [Ban; 5] = [
     ("todo!", "finish it, or return an error that says what is missing"),
     ("unimplemented!", "finish it, or return an error that says what is missing"),
     ("dbg!", "remove it"),
-    ("#[ignore]", "say why it is in the slow tier: #[ignore = \"slow\"] or #[ignore = \"needs ...\"]"),
+    ("#[ignore]", "fix the test, or name what it needs: #[ignore = \"needs ...\"]"),
     ("#[allow(", "use #[expect(..., reason = \"...\")]"),
 ];
 

@@ -38,6 +38,11 @@ impl LocalCluster {
     fn run(port: u16, dir: &Path, arguments: &[&str]) -> (Process, String) {
         let mut command = Command::new(SERVER);
         command.args(["dev", "--port", &port.to_string(), "--dir"]).arg(dir.join("nodes")).args(arguments);
+        if !arguments.contains(&"--") {
+            command.arg("--");
+        }
+        // The defaults follow the machine's cores and its cgroup.
+        command.args(["--io-threads", "2", "--memory-limit", "0"]);
         let log = dir.join("log");
         fs::write(&log, "").expect("the directory is writable");
         let dev = Process::spawn(command, &log).expect("started");

@@ -206,7 +206,7 @@ fn info_describes_all_shards() {
     );
     let [ratio, resident, used] = ["mem_fragmentation_ratio", "used_memory_rss", "used_memory"]
         .map(|name| field(info, name).parse::<f64>().unwrap());
-    assert!((ratio - resident / used).abs() < 0.01);
+    assert!(resident > 0.0 && (ratio - resident / used).abs() < 0.01);
 
     let names = |info: &str| {
         BTreeSet::from_iter(info.lines().filter_map(|line| line.split(':').next()).map(str::to_owned))

@@ -1,7 +1,6 @@
 //! Clients that follow the server as replicas of Redis do, and the file that it keeps its data in.
 
 use std::os::unix::fs::PermissionsExt;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 
@@ -13,7 +12,8 @@ fn directory() -> TempDir {
 
 /// Starts a server that has its files there.
 fn start_in(directory: &TempDir, options: &[&str]) -> Server {
-    let fixed = ["--dir", directory.path().to_str().expect("text")];
+    // On a slow machine, a PING would appear in the streams that these tests compare.
+    let fixed = ["--dir", directory.path().to_str().expect("text"), "--repl-ping-replica-period", "3600"];
     Server::start(&fixed.into_iter().chain(options.iter().copied()).collect::<Vec<_>>())
 }
 
@@ -106,15 +106,7 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
     let server = start_in(&directory, &[]);
     let mut writer = server.connect();
     writer.talk(&[("SET n 0", "+OK")]);
-    let stop = AtomicU32::new(0);
-    thread::scope(|threads| {
-        threads.spawn(|| {
-            let mut last = 0;
-            while stop.load(Ordering::Relaxed) == 0 {
-                last += 1;
-                writer.check("INCR n\r\n", format!(":{last}\r\n"));
-            }
-        });
+    let check_replicas = || {
         for _ in 0..5 {
             let mut replica = server.connect();
             // The number is written as text or as an integer of one, two or four bytes.
@@ -139,7 +131,14 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
             }
             drop(replica);
         }
-        stop.store(1, Ordering::Relaxed);
+    };
+    thread::scope(|threads| {
+        let checker = threads.spawn(check_replicas);
+        let mut last = 0;
+        while !checker.is_finished() {
+            last += 1;
+            writer.check("INCR n\r\n", format!(":{last}\r\n"));
+        }
     });
 }
 
@@ -164,8 +163,16 @@ fn a_save_that_fails_harms_nothing_and_a_damaged_file_is_not_started_with() {
     assert_eq!(left.len(), 1, "{left:?}");
     drop(server);
     std::fs::write(directory.path().join("dump.rdb"), b"REDIS0011\x00\x01").expect("a file");
-    let arguments =
-        ["--port", "0", "--dir", directory.path().to_str().expect("text"), "--loglevel", "nothing"];
+    let arguments = [
+        "--port",
+        "0",
+        "--dir",
+        directory.path().to_str().expect("text"),
+        "--loglevel",
+        "nothing",
+        "--memory-limit",
+        "0",
+    ];
     let arguments: Vec<_> = arguments.iter().map(|&word| word.to_owned()).collect();
     let Ok(Request::Run(config)) = Config::from_arguments(&arguments) else { panic!("arguments") };
     let error = Prepared::new(*config).err().expect("no start").to_string();

@@ -38,6 +38,7 @@ fn filled() -> Bench {
 }
 
 #[test]
+#[ignore = "needs /proc/self/mem"]
 fn exactly_the_entries_of_the_given_slabs_move() {
     let mut bench = filled();
     let before = blocks(&bench.engine);
@@ -57,6 +58,7 @@ fn exactly_the_entries_of_the_given_slabs_move() {
 }
 
 #[test]
+#[ignore = "needs /proc/self/mem"]
 fn a_stale_or_torn_copy_moves_nothing() {
     let bench = filled();
     let mut compaction = Compaction::new(&bench.engine, |_| false);
@@ -89,6 +91,7 @@ fn the_walks_empty_slabs_that_cannot_be_copied() {
 }
 
 #[test]
+#[ignore = "needs /proc/self/mem"]
 fn a_held_slot_is_waited_for_once() {
     let bench = filled();
     let all = blocks(&bench.engine);
