@@ -140,7 +140,7 @@ fn a_database_compresses_before_it_evicts_at_its_own_limit() {
     for_keys(&server, "SET # $", 0..4000);
     assert_eq!(server.number("evicted_keys"), 0);
     for_keys(&server, "SET # $", 4000..KEYS);
-    assert!(server.number("evicted_keys") > 0);
+    eventually("compression ends, and keys are evicted", || server.number("evicted_keys") > 0);
     crate::database_memory::check_counters(&server);
 }
 
