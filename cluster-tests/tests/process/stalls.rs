@@ -6,7 +6,7 @@ use std::time::Duration;
 use nuthatch_harness::{Cluster, Connection, Kind, Server, Shape, eventually};
 
 use crate::subcommands::nuthatch;
-use crate::{SERVER, http, shard};
+use crate::{SERVER, blank, http, join, shard};
 
 fn count(server: &Server, kind: &str) -> u64 {
     let line = server.info(&format!("stalls_{kind}"));
@@ -53,7 +53,8 @@ fn waits_for_the_global_lock_are_all_counted_but_not_all_logged() {
 
 #[test]
 fn a_paused_process_reports_that_its_threads_did_not_run() {
-    let node = Server::start(SERVER, &[]);
+    // A stall shows as a late timer. A node answers PING before its replication thread has set one.
+    let [node] = join(blank(&[]));
     node.signal("STOP");
     sleep(Duration::from_secs(2));
     node.signal("CONT");

@@ -199,6 +199,7 @@ fn of_two_copies_only_one_is_drained() {
     let [primary, _other] = all_and_nothing();
     let replica = replica_of(&primary);
     primary.await_reply(&drain(&primary), "OK");
+    eventually("the replica learns of its promotion", || replica.info("role") == "master");
     replica.await_reply("WAIT 1 100", "1");
     primary.refuses(&drain(&replica), "not drained");
     primary.ok(&format!("CLUSTER NODE WEIGHT {} 100", primary.id()));
