@@ -32,7 +32,19 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from harness import HTTP_OFFSET, PROXY_OFFSET, SENTINEL_OFFSET, Connection, Node, call, info, settle, start_single, wait
+from harness import (
+    HTTP_OFFSET,
+    PROXY_OFFSET,
+    SENTINEL_OFFSET,
+    Connection,
+    Node,
+    call,
+    free_ports,
+    info,
+    settle,
+    start_single,
+    wait,
+)
 
 SOURCES = Path(__file__).resolve().parent / "applications"
 NODE_PACKAGES = ["ioredis@5.11.1", "bullmq@6.9.0", "redis@6.4.0"]
@@ -43,6 +55,8 @@ TOOLS = CACHE / f"applications-{zlib.crc32(repr(NODE_PACKAGES + PYTHON_PACKAGES)
 HAPROXY_CONFIG = SOURCES.parents[2] / "deploy/haproxy.cfg"
 HAPROXY_OFFSET = 6
 ENTRY_OFFSET = 7
+# Enough for the nodes and every offset.
+PORTS = 30
 TIMEOUT = 120
 JOBS_PER_PHASE = 20
 # Under steady load, a producer pauses while so many of its jobs have not finished.
@@ -300,7 +314,6 @@ def main():
     parser.add_argument("binary")
     parser.add_argument("applications", nargs="*", default=list(APPLICATIONS), help=", ".join(APPLICATIONS))
     parser.add_argument("--through", nargs="+", choices=["sentinel", "proxy"], default=["sentinel", "proxy"])
-    parser.add_argument("--port", type=int, default=9440, help="the first of 23 ports")
     parser.add_argument("--anytime", action="store_true", help="through Sentinel too, kill while the worker takes jobs")
     parser.add_argument("--kills", type=int, default=3, metavar="N", help="how many kills, through the proxy port")
     parser.add_argument("--restarts", type=int, metavar="N", help="instead of kills, N rolling restarts behind HAProxy")
@@ -316,14 +329,15 @@ def main():
         install(name)
     root = tempfile.mkdtemp(prefix="nuthatch-applications-")
     print(f"A failure leaves its logs in {root}", flush=True)
+    port = free_ports(PORTS)
     options = ["--cluster-durability", "insync"]
     if arguments.restarts:
         # With the longer timeout, a busy machine causes no unplanned failover.
         options += ["--appendonly", "yes", "--proxy-drain-delay", "1000", "--cluster-failover-timeout", "3000"]
-        cluster = start_single(arguments.binary, root, arguments.port, options, http=True)
+        cluster = start_single(arguments.binary, root, port, options, http=True)
         run_restarts(cluster, arguments.applications, root, arguments.restarts)
     else:
-        cluster = start_single(arguments.binary, root, arguments.port, options)
+        cluster = start_single(arguments.binary, root, port, options)
         if "sentinel" in arguments.through:
             for name in arguments.applications:
                 run_sentinel(cluster, name, root, arguments.anytime)

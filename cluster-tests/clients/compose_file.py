@@ -17,13 +17,13 @@ from pathlib import Path
 import yaml
 
 from deployed import check_clients
-from harness import wait
+from harness import free_port, wait
 
 binary, file = (Path(argument).resolve() for argument in sys.argv[1:])
 services = yaml.safe_load(file.read_text())["services"]
 single = "single" in file.name
 addresses = {name: f"127.0.45.{n + 1}" for n, name in enumerate(services)}
-PORTS = {"26379": "12797", "6379": "12794", "6380": "12795", "8080": "12796"}
+PORTS = {port: str(free_port()) for port in ("26379", "6379", "6380", "8080")}
 environment = os.environ | dict.fromkeys(services["node-1"]["environment"], "test-password")
 scratch = tempfile.TemporaryDirectory(prefix="nuthatch-compose-")
 

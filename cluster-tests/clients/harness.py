@@ -1,6 +1,8 @@
 """Starts servers and talks RESP to them, for the Python scripts.
 
 The Rust harness forms the clusters. Cargo builds its `form-cluster`, unless NUTHATCH_FORM_CLUSTER names that program.
+
+Run as a program, this prints the first of 99 free ports, and reserves them until its standard input closes.
 """
 
 import atexit
@@ -12,8 +14,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
-from functools import cached_property
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
+from functools import cache, cached_property
+from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
 
@@ -21,6 +25,11 @@ SLOTS = 16384
 HTTP_OFFSET = 3
 SENTINEL_OFFSET = 10
 PROXY_OFFSET = 20
+# The blocks of `DEV_CLUSTERS` in harness/src/ports.rs, which explains their locks.
+BLOCK_LEN = 100
+BLOCKS = range(10_300, 11_000, BLOCK_LEN)
+# A port comes with its cluster port, and with the ports that `nuthatch dev` derives from it.
+DERIVED_OFFSETS = (0, 10_000, 1000, -1000, -2000, -3000)
 Command = Sequence[object]
 # A reply as it came: its type character, and bytes, None or a list of frames (of pairs of frames, for a map).
 Frame = tuple[str, Any]
@@ -138,10 +147,31 @@ def resident(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
+@cache
+def reserved_ports() -> Iterator[int]:
+    """Locks a block until the script ends, and returns its ports."""
+    for block in BLOCKS:
+        ports = range(block + 1, block + BLOCK_LEN)
+        with suppress(OSError), ExitStack() as lock:
+            lock.enter_context(socket.create_server(("127.0.0.1", block)))
+            # Another program, or a server that an earlier run left, may have a port.
+            for port in ports:
+                for offset in DERIVED_OFFSETS:
+                    socket.create_server(("127.0.0.1", port + offset)).close()
+            atexit.register(lock.pop_all().close)
+            return iter(ports)
+    sys.exit(f"every block of ports from {BLOCKS.start} to {BLOCKS.stop} is in use")
+
+
+def free_ports(count: int) -> int:
+    """The first of `count` consecutive ports that no other script or test gets."""
+    ports = list(islice(reserved_ports(), count))
+    assert len(ports) == count, "the script has used up its block of ports"
+    return ports[0]
+
+
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    return free_ports(1)
 
 
 def is_redis(binary: str) -> bool:
@@ -172,7 +202,7 @@ class Server:
     def answers(self) -> bool:
         if self.process.poll() is not None:
             sys.exit(f"the server on port {self.port} exited at startup:\n{self.log()}")
-        # A server left by an earlier run may hold the port.
+        # Another program may have taken the port.
         return info(self.port)["process_id"] == str(self.process.pid)
 
     def log(self) -> str:
@@ -251,3 +281,8 @@ def primary_of(nodes: Sequence[Node], slot: int) -> Node | None:
     """The slot's primary, according to the first node."""
     owner = owners(nodes[0])[slot]
     return next((node for node in nodes if node.id == owner), None)
+
+
+if __name__ == "__main__":
+    print(free_ports(BLOCK_LEN - 1), flush=True)
+    sys.stdin.read()

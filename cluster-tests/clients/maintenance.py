@@ -17,6 +17,7 @@ from contextlib import ExitStack, closing
 from applications import (
     ENTRY_OFFSET,
     HAPROXY_OFFSET,
+    PORTS,
     SOURCES,
     TOOLS,
     Application,
@@ -25,7 +26,7 @@ from applications import (
     settled_primary,
     start_haproxy,
 )
-from harness import PROXY_OFFSET, Connection, Node, call, start_single, wait
+from harness import PROXY_OFFSET, Connection, Node, call, free_ports, start_single, wait
 
 PATHS = {"PYTHONPATH": f"{TOOLS}/python"}
 REDIS_PY = [sys.executable, SOURCES / "counter_app.py"]
@@ -88,17 +89,17 @@ def run_slow_failover(cluster, root):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
-    parser.add_argument("--port", type=int, default=9440, help="the first of 23 ports")
     parser.add_argument("--restarts", type=int, default=1, metavar="N", help="how many rolling restarts")
     parser.add_argument("--slow-failover", action="store_true", help="also that; it needs a quiet machine")
     arguments = parser.parse_args()
     install("rq")
     root = tempfile.mkdtemp(prefix="nuthatch-maintenance-")
     print(f"A failure leaves its logs in {root}", flush=True)
+    port = free_ports(PORTS)
     # With the longer timeout, a busy machine causes no unplanned failover.
     options = "--cluster-durability insync --appendonly yes --proxy-drain-delay 1000 --cluster-failover-timeout 5000"
-    options += f" --proxy-balancer 127.0.0.1:{arguments.port + HAPROXY_OFFSET}"
-    cluster = start_single(arguments.binary, root, arguments.port, options.split(), http=True)
+    options += f" --proxy-balancer 127.0.0.1:{port + HAPROXY_OFFSET}"
+    cluster = start_single(arguments.binary, root, port, options.split(), http=True)
     run_restarts(cluster, root, arguments.restarts)
     if arguments.slow_failover:
         run_slow_failover(cluster, root)

@@ -25,6 +25,7 @@ from pathlib import Path
 from applications import (
     CACHE,
     HAPROXY_OFFSET,
+    PORTS,
     SOURCES,
     TOOLS,
     Application,
@@ -33,7 +34,7 @@ from applications import (
     settled_primary,
     start_haproxy,
 )
-from harness import PROXY_OFFSET, Connection, Node, call, form, owners, settle, slot_of, start_single, wait
+from harness import PROXY_OFFSET, Connection, Node, call, form, free_ports, owners, settle, slot_of, start_single, wait
 
 # The job queues use ioredis 5, which does not ask for notifications.
 NODE_PACKAGES = ["ioredis@6.2.0", "redis@6.4.0"]
@@ -258,7 +259,6 @@ def run(name, binary, port):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
-    parser.add_argument("--port", type=int, default=9440, help="the first of 28 ports")
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
     choice.add_argument("--share", type=int, metavar="N", help="only the scenario that this number chooses")
@@ -268,8 +268,9 @@ def main():
         options = ["--prefix", NODE_TOOLS, "--no-audit", "--no-fund", "--ignore-scripts"]
         subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
     names = arguments.only if arguments.share is None else [list(SCENARIOS)[arguments.share % len(SCENARIOS)]]
+    port = free_ports(PORTS)
     for name in names:
-        run(name, arguments.binary, arguments.port)
+        run(name, arguments.binary, port)
 
 
 main()

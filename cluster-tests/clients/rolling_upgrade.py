@@ -3,7 +3,7 @@
 
 If the cluster version rises, the old release must then be shut out. Otherwise all nodes must be able to go back to it.
 
-usage: rolling_upgrade.py OLD_BINARY NEW_BINARY [BASE_PORT]      (pip install redis)
+usage: rolling_upgrade.py OLD_BINARY NEW_BINARY      (pip install redis)
 
 Every write goes to a key of its own, so a later write cannot hide a lost one. From release 0.1.2 on, each
 string comes with a JSON document and a Bloom filter, whose records then pass between the releases in both directions.
@@ -120,8 +120,8 @@ def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_ver
     assert not any("rolled back" in node.log() for node in nodes), "a node reports lost metadata"
 
 
-def main(old: str, new: str, base_port: str = "21801") -> None:
-    nodes = harness.start(old, int(base_port))
+def main(old: str, new: str) -> None:
+    nodes = harness.start(old, harness.free_ports(8))
     old_version = version(nodes[0])
     new_version = latest_version(new, str(Path(nodes[0].dir).parent), nodes[-1].port + 2)
     assert new_version >= old_version
@@ -144,6 +144,6 @@ def main(old: str, new: str, base_port: str = "21801") -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (3, 4):
+    if len(sys.argv) != 3:
         sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Watches a local cluster in headless Chromium: a migration, a failover, and keys and names that contain HTML.
 
-usage: console.py BINARY [PORT [DIRECTORY]]      Needs playwright and chromium. Screenshots go to DIRECTORY.
+usage: console.py BINARY [DIRECTORY]      Needs playwright and chromium. Screenshots go to DIRECTORY.
 """
 
 import os
@@ -15,10 +15,10 @@ import time
 import dev
 from playwright.sync_api import expect, sync_playwright
 
-from harness import Connection, call, info, slot_of, wait
+from harness import Connection, call, free_ports, info, slot_of, wait
 
-binary, port = sys.argv[1], int(sys.argv[2]) if len(sys.argv) > 2 else 21411
-screenshots = sys.argv[3] if len(sys.argv) > 3 else None
+binary, port = sys.argv[1], free_ports(dev.NODES)
+screenshots = sys.argv[2] if len(sys.argv) > 2 else None
 PASSWORD = "sesame"
 KEY = "<img src=x onerror=alert(1)>"
 CLIENT = "<b>client</b>"

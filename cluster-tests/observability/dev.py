@@ -53,7 +53,7 @@ def standby(binary: str) -> Iterator[str]:
         for _ in range(2):
             work = stack.enter_context(tempfile.TemporaryDirectory(prefix="nuthatch-standby-"))
             http = free_port()
-            options = f"--http-port {http} --cluster-port {free_port()} --io-threads 1"
+            options = f"--http-port {http} --io-threads 1"
             node = Node(binary, work, free_port(), options.split())
             stack.callback(node.kill)
             form([node], 1)

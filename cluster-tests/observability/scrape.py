@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Has Prometheus scrape a local cluster, and checks the metrics, the alert rules and the dashboard against it.
 
-usage: scrape.py BINARY [PORT]      Needs prometheus, promtool and redis-cli.
+usage: scrape.py BINARY      Needs prometheus, promtool and redis-cli.
 """
 
 import json
@@ -13,10 +13,10 @@ from pathlib import Path
 
 import dev
 
-from harness import free_port, wait
+from harness import free_port, free_ports, wait
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
-binary, port = sys.argv[1], int(sys.argv[2]) if len(sys.argv) > 2 else 21401
+binary, port = sys.argv[1], free_ports(dev.NODES)
 address = f"127.0.0.1:{free_port()}"
 
 

@@ -101,7 +101,6 @@ def main() -> int:
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     parser.add_argument("--all-commands", action="store_true", help="fail unless every command ran")
     parser.add_argument("--compress", action="store_true", help="use value-compression, and more long values")
-    parser.add_argument("--port", type=int, default=21701, help="the first port to listen on")
     options = parser.parse_args()
     accepted = Accepted(select(options.target, options.without))
     ran: Counter[str] = Counter()
@@ -110,7 +109,7 @@ def main() -> int:
     diverged = 0
     compressed = 0
     with tempfile.TemporaryDirectory(prefix="nuthatch-differential-", ignore_cleanup_errors=True) as root:
-        peer, ours = start(options.binary, options.target, root, options.port)
+        peer, ours = start(options.binary, options.target, root)
         excluded = partial(is_excluded, options.target)
         table = read_table(peer.ports[0], ours.ports[0], options.target == "7.0", excluded)
         if options.compress:

@@ -203,8 +203,9 @@ class Service:
                 harness.settle(self.nodes)
 
 
-def start(binary: str, target: str, root: str, base: int) -> tuple[Service, Service]:
+def start(binary: str, target: str, root: str) -> tuple[Service, Service]:
     """Starts the peer and Nuthatch."""
+    base = harness.free_ports(harness.PROXY_OFFSET + 3)
     if target == "7.0":
         program = os.environ.get("NUTHATCH_REDIS7", "redis-server")
     else:

@@ -18,7 +18,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from applications import CACHE
-from harness import PROXY_OFFSET, Node, Server, call, form, start_single
+from harness import PROXY_OFFSET, Node, Server, call, form, free_ports, start_single
 
 HERE = Path(__file__).parent
 PACKAGES = [
@@ -35,7 +35,6 @@ TOOLS = CACHE / "search"
 PYTHON = TOOLS / "bin" / "python"
 # Other versions get another directory.
 NODE_TOOLS = TOOLS / f"node-{zlib.crc32(repr(NODE_PACKAGES).encode()):08x}"
-BASE_PORT = 21500
 
 REDISVL_TESTS = """aggregation async_search_index bulk_operations embedcache field_modifier_ordering_integration flow
     flow_async key_separator_handling llmcache message_history multi_field_sorting_integration multi_prefix query
@@ -94,15 +93,14 @@ def source_package(requirement):
 
 def start(binary, layout, root):
     """Returns the port to test."""
+    base = free_ports(PROXY_OFFSET + 3)
     if layout == "standalone":
-        return Server(binary, root, BASE_PORT, ["--save", ""]).port
+        return Server(binary, root, base, ["--save", ""]).port
     if layout == "single":
-        nodes = start_single(binary, root, BASE_PORT)
+        nodes = start_single(binary, root, base)
     else:
         options = ["--proxy-split-transactions", "yes", "--proxy-port"]
-        nodes = [
-            Node(binary, root, port, [*options, str(port + PROXY_OFFSET)]) for port in range(BASE_PORT, BASE_PORT + 3)
-        ]
+        nodes = [Node(binary, root, port, [*options, str(port + PROXY_OFFSET)]) for port in range(base, base + 3)]
         form(nodes, 3)
     return nodes[-1].port + PROXY_OFFSET
 

@@ -19,14 +19,12 @@ const BLOCK_LEN: u16 = 100;
 /// The block with the ports that the cluster directories in `cluster-tests/released` name.
 const RELEASED_BLOCK: u16 = 17_600;
 
-/// Blocks with fixed ports. The others hold ports of the tutorial and of the scripts that TESTING.md lists.
-const FIXED_BLOCKS: [u16; 7] = [RELEASED_BLOCK, 13_800, 17_000, 18_100, 18_400, 19_100, 19_400];
-
-/// These and their cluster ports lie between the scripts' other ports, and below the ports of outgoing connections.
+/// These and their cluster ports lie below the ports of outgoing connections.
 static SERVERS: Mutex<Pool> = Mutex::new(Pool::new(13_000..20_000));
 
-/// `nuthatch dev` also listens 1,000 above, and 1,000, 2,000 and 3,000 below. No pool or script has those ports.
-static DEV_CLUSTERS: Mutex<Pool> = Mutex::new(Pool::new(10_500..10_800));
+/// `nuthatch dev` also listens 1,000 above, and 1,000, 2,000 and 3,000 below. No pool has those ports.
+/// The scripts lock these blocks too, in `clients/harness.py`.
+static DEV_CLUSTERS: Mutex<Pool> = Mutex::new(Pool::new(10_300..11_000));
 
 struct Pool {
     range: Range<u16>,
@@ -59,7 +57,7 @@ impl Pool {
     /// Locks another block. If all are locked, the one that this process used longest ago comes again.
     fn next_block(&mut self) {
         let starts = self.range.clone().step_by(usize::from(BLOCK_LEN));
-        let mut candidates = starts.filter(|start| !FIXED_BLOCKS.contains(start));
+        let mut candidates = starts.filter(|&start| start != RELEASED_BLOCK);
         match candidates.find_map(|start| Some((start, lock(start)?))) {
             Some(block) => self.blocks.push(block),
             None if self.blocks.is_empty() => {}
