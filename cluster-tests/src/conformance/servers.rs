@@ -21,11 +21,6 @@ pub fn free_ports() -> Result<u16, Trouble> {
     Ok(nuthatch_harness::free_ports(NODES))
 }
 
-/// A port below which so many are free.
-pub fn free_range(len: u16) -> Result<u16, Trouble> {
-    Ok(nuthatch_harness::free_ports(len + 1) + len)
-}
-
 /// A running server; killed, and its directory removed, when dropped.
 #[derive(Debug)]
 pub struct Reference {

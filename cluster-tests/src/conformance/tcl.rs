@@ -9,6 +9,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use self::suites::{Mode, SELF_LAUNCHING};
@@ -30,8 +31,11 @@ enum Ending {
     Crashed,
 }
 
-/// How many ports below its own first one the suite tries.
+/// How many ports the suite uses on each side of its base port: below for its own processes, and from there on for servers.
 const OWN_PORTS: u16 = 32;
+
+/// Units run one at a time, and share these ports. Ports for each unit would lock every block of the harness.
+static BASE_PORT: LazyLock<u16> = LazyLock::new(|| nuthatch_harness::free_ports(2 * OWN_PORTS) + OWN_PORTS);
 
 /// Whether the cases in `conformance/timing.txt` run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,8 +153,7 @@ fn run_suite(source: &Path, unit: &str, flags: &[&str], port: Option<u16>) -> Re
     command.args(["--tags", "-slow", "--verbose", "--no-latency"]);
     // A case that raises an error ends alone, instead of ending its unit.
     command.args(["--single", unit, "--clients", "1", "--durable"]);
-    // The suite's own processes meet on a port below this one.
-    command.args(["--baseport", &servers::free_range(OWN_PORTS)?.to_string()]);
+    command.args(["--baseport", &BASE_PORT.to_string(), "--portcount", &OWN_PORTS.to_string()]);
     command.args(flags);
     let printed = run_within(command.current_dir(source), UNIT_LIMIT)?;
     Ok(Printed { text: without_colours(&printed.text), ..printed })
