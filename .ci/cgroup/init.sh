@@ -15,8 +15,10 @@ ulimit -n 65536
 cd /tmp || exit
 box=/sys/fs/cgroup/box
 
+# Ends before the TIMEOUT of guest.py, so that the other cases still run.
 retry() { # command...
-  for _ in {1..240}; do
+  local end=$((SECONDS + 500))
+  while [ $SECONDS -lt $end ]; do
     "$@" >/dev/null 2>&1 && return
     sleep 0.5
   done

@@ -15,6 +15,8 @@ from guest import Guest, boot
 CACHE = "--save '' --maxmemory-policy allkeys-lru"
 # An emulated CPU misses heartbeats.
 CLUSTER = f"{CACHE} --cluster-failover-timeout 30000 --proxy-timeout 60000"
+# As `fill` writes them.
+VALUE_BYTES = 130_000
 
 
 def info(guest: Guest, port: int, field: str) -> int:
@@ -40,10 +42,14 @@ def slow_readers(guest: Guest) -> None:
 
 
 def second_process(guest: Guest) -> None:
-    """A tool in the same container grows to 64 MiB in 16 s."""
+    """A tool in the same container grows to 64 MiB in 16 s, and the cache makes space for it."""
     start_full_cache(guest)
+    evicted = info(guest, 6379, "evicted_keys")
     guest.run("""(inside awk 'BEGIN { s = "x"; for (i = 0; i < 18; i++) s = s s
         for (i = 0; i < 256; i++) { kept[i] = s i; if (i % 16 == 0) system("sleep 1") } }')""")
+    displaced_mib = (info(guest, 6379, "evicted_keys") - evicted) * VALUE_BYTES >> 20
+    # A cache that survives on its margin alone proves nothing.
+    assert displaced_mib >= 32, f"the tool displaced only {displaced_mib} MiB"
     guest.run("fill 6379 a 100")
 
 
@@ -65,12 +71,12 @@ def dev_grows(guest: Guest) -> None:
 
     start_dev(guest, 1)
     alone = info(guest, 7001, "memory_limit")
-    guest.run(f"inside nuthatch dev add-node -- {CLUSTER} >>log 2>&1 & added=$!; retry grep joined log")
+    guest.run(f"inside nuthatch dev add-node -- {CLUSTER} >>log 2>&1 & added=$!; retry grep balanced log")
     limits = [info(guest, port, "memory_limit") for port in (7001, 7002)]
     assert 0 < limits[0] == limits[1] <= alone // 2, f"the limits are {limits}, after {alone} for one node"
     guest.run(f"kill -KILL {info(guest, 7001, 'process_id')}; retry grep 'back online' log")
     await_limit(limits[0])
-    guest.run("kill $added")
+    guest.run("kill $added; wait $added")
     await_limit(alone)
 
 
