@@ -22,6 +22,8 @@ use crate::{SERVER, form};
 
 /// What the clients write before the replica must catch up. A busy machine could otherwise starve it beyond any backlog.
 const ROUND_BYTES: usize = 8 << 20;
+/// A round that displaces few keys with its backlog.
+const SMALL_ROUND_BYTES: usize = 1 << 20;
 const POLICIES: [&str; 5] = ["lru", "lfu", "random", "s3fifo", "adaptive"];
 
 fn setting(name: &str, default: usize) -> usize {
@@ -92,18 +94,21 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
     let mut turnover = 0;
     while nodes[0].number("evicted_keys") == 0 {
         assert!(turnover * ROUND_BYTES < 2 * limit(), "the cache never evicts");
-        cache.write_reference(turnover);
+        cache.write_reference(turnover, ROUND_BYTES);
         turnover += 1;
     }
-    let when_new = cache.keys();
+    cache.await_small_backlog();
+    let evicted = nodes[0].number("evicted_keys");
+    let when_new = cache.top_up(|_| nodes[0].number("evicted_keys") > evicted);
     cache.live_through_history(&mut generator, ports.len());
-    let afterwards = cache.refill(turnover, when_new * 95 / 100);
+    cache.refill(turnover);
+    let goal = when_new * 95 / 100;
+    let afterwards = cache.top_up(|cache| cache.keys() >= goal);
 
     println!("{when_new} keys when new, {afterwards} afterwards");
-    if afterwards < when_new * 95 / 100 {
+    if afterwards < goal {
         tally.add(format!("the node holds {afterwards} keys, and held {when_new} when it was new"), None);
     }
-    eventually("the backlog shrinks", || nodes[0].number("mem_backlog") < limit() as u64 / 32);
     for node in nodes {
         if node.peak_resident() > limit() as u64 {
             tally.add(format!("port {} outgrew its limit", node.port), Some(node.peak_resident() as usize));
@@ -122,16 +127,32 @@ struct Cache<'a> {
 }
 
 impl Cache<'_> {
-    /// With those that the backlog displaces, because its size follows the speed of the machine.
+    /// With a test build, this includes the keys that its code has displaced. It maps several times as much as a release.
     fn keys(&self) -> usize {
         let node = &self.nodes[0];
-        let keys: u64 = node.run("DBSIZE").parse().expect("a number");
-        let mut displaced = node.number("mem_backlog");
-        // A test build maps several times as much code as a release does for the commands of the history.
+        let mut keys: u64 = node.run("DBSIZE").parse().expect("a number");
         if binary() == SERVER {
-            displaced += node.number("rss_overhead_bytes").saturating_sub(self.code_at_start);
+            let code = node.number("rss_overhead_bytes").saturating_sub(self.code_at_start);
+            keys += keys * code / node.number("mem_data");
         }
-        (keys + keys * displaced / node.number("mem_data")) as usize
+        keys as usize
+    }
+
+    /// The backlog grows with the speed of the writes, and displaces keys until it shrinks.
+    fn await_small_backlog(&self) {
+        eventually("the backlog shrinks", || self.nodes[0].number("mem_backlog") < limit() as u64 / 32);
+    }
+
+    /// Adds reference data until the cache is full, or for at most half of the limit. Returns the number of keys.
+    fn top_up(&mut self, is_full: impl Fn(&Self) -> bool) -> usize {
+        for part in 0..limit() / 2 / SMALL_ROUND_BYTES {
+            self.write_reference(part, SMALL_ROUND_BYTES);
+            self.await_small_backlog();
+            if is_full(self) {
+                break;
+            }
+        }
+        self.keys()
     }
 
     fn set_policy(&self, policy: &str) {
@@ -139,8 +160,8 @@ impl Cache<'_> {
     }
 
     /// Runs all clients at once. `work` gets each with its part of the round's bytes.
-    fn round(&mut self, work: impl Fn(&mut Client<'_>, usize) + Sync) {
-        let bytes = ROUND_BYTES / self.clients.len();
+    fn round(&mut self, bytes: usize, work: impl Fn(&mut Client<'_>, usize) + Sync) {
+        let bytes = bytes / self.clients.len();
         thread::scope(|scope| {
             for client in &mut self.clients {
                 scope.spawn(|| work(client, bytes));
@@ -150,9 +171,9 @@ impl Cache<'_> {
     }
 
     /// A part has the same items each time, of similar sizes, so that the number of keys measures the data.
-    fn write_reference(&mut self, part: usize) {
+    fn write_reference(&mut self, part: usize, bytes: usize) {
         let mix = Mix { types: DataType::ALL.into(), median: 12_000, sigma: 0.6, max: 100_000 };
-        self.round(|client, bytes| {
+        self.round(bytes, |client, bytes| {
             client.generator = Generator::new((setting("SEED", 1) << 32 | part << 8 | client.id) as u64);
             client.write(&mix, "reference", bytes);
         });
@@ -173,7 +194,7 @@ impl Cache<'_> {
             request.prepare(&mut self.clients[0], || await_replicas(nodes));
             self.set_policy(generator.pick(&POLICIES));
             for round in 0..(limit() / requests.len() / ROUND_BYTES).max(1) {
-                self.round(|client, bytes| {
+                self.round(ROUND_BYTES, |client, bytes| {
                     if round == 0 && client.id == request.client {
                         request.send(client);
                     }
@@ -183,11 +204,11 @@ impl Cache<'_> {
         }
     }
 
-    /// Replaces the history's keys with reference data, of which so many rounds fill the cache. Returns the number of keys.
-    fn refill(&mut self, turnover: usize, goal: usize) -> usize {
+    /// Replaces the history's keys with reference data, of which so many rounds fill the cache.
+    fn refill(&mut self, turnover: usize) {
         self.set_policy("lru");
         for part in 0..turnover {
-            self.write_reference(part);
+            self.write_reference(part, ROUND_BYTES);
         }
         // Eviction samples, so some old keys survive any turnover.
         let mut connection = self.nodes[0].connect();
@@ -197,14 +218,6 @@ impl Cache<'_> {
                 keys.iter().filter_map(Frame::as_text).map(|key| vec!["DEL", key]),
             ));
         }
-        for part in 0..turnover / 2 {
-            let keys = self.keys();
-            if keys >= goal {
-                return keys;
-            }
-            self.write_reference(part);
-        }
-        self.keys()
     }
 }
 
