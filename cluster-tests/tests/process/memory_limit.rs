@@ -272,7 +272,7 @@ fn the_backlog_is_small_and_grows_for_a_replica_that_is_away() {
 }
 
 #[test]
-fn a_backlog_of_large_values_leaves_the_keys_their_share() {
+fn a_backlog_of_large_values_leaves_the_keys_a_fifth_of_the_limit() {
     let options =
         [&["--memory-limit", "128mb", "--cluster-replica-no-failover", "yes"], &CACHE[2..]].concat();
     let [primary, replica] = shard(&options);
@@ -284,5 +284,6 @@ fn a_backlog_of_large_values_leaves_the_keys_their_share() {
     eventually("the backlog is within its share", || primary.number("mem_backlog") < 64 * MB as u64);
     assert_eq!(write(&primary, "second", 10, 132_000), [""; 0]);
     let keys: usize = primary.run("DBSIZE").parse().expect("a number");
-    assert!(keys > 50, "{}", primary.run("INFO memory"));
+    // The backlog may take half of the limit. The code, the margins and the slabs' holes take part of the rest.
+    assert!(keys * 132_000 > 128 * MB / 5, "{}", primary.run("INFO memory"));
 }
