@@ -21,6 +21,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
 
+# How many seconds a condition or a reply may take on the slowest machine. It only ends a script that has failed.
+TIMEOUT = 120
+# The longest lease, with which a busy machine causes no failover. It also delays a restart after a crash.
+LONG_LEASE = ("--cluster-failover-timeout", "30000")
 SLOTS = 16384
 HTTP_OFFSET = 3
 SENTINEL_OFFSET = 10
@@ -78,7 +82,7 @@ def decode(frame: Frame) -> Any:
 class Connection:
     """A loopback connection that never retries or follows a redirection. With `protocol`, it sends HELLO first."""
 
-    def __init__(self, port: int, timeout: float | None = 10, protocol: int | None = None) -> None:
+    def __init__(self, port: int, timeout: float | None = TIMEOUT, protocol: int | None = None) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.reader = self.socket.makefile("rb")
@@ -116,9 +120,9 @@ class Connection:
         self.socket.close()
 
 
-def call(port: int, *words: object, timeout: float = 10) -> Any:
+def call(port: int, *words: object) -> Any:
     """Runs one command on a new connection."""
-    connection = Connection(port, timeout)
+    connection = Connection(port)
     try:
         return connection.call(*words)
     finally:
@@ -129,7 +133,7 @@ def info(port: int) -> dict[str, str]:
     return dict(line.split(":", 1) for line in call(port, "INFO", "all").splitlines() if ":" in line)
 
 
-def wait(what: str, condition: Callable[[], object], seconds: float = 30, every: float = 0.01) -> None:
+def wait(what: str, condition: Callable[[], object], seconds: float = TIMEOUT, every: float = 0.01) -> None:
     """Waits until the condition holds, or exits. Connection errors and error replies count as false."""
     end, last_error = time.monotonic() + seconds, ""
     while time.monotonic() < end:
@@ -215,7 +219,7 @@ class Server:
     def stop(self) -> None:
         """Sends SIGTERM and expects a clean exit."""
         self.process.terminate()
-        if self.process.wait(timeout=30) != 0:
+        if self.process.wait(timeout=TIMEOUT) != 0:
             sys.exit(f"{self.port} ended with {self.process.returncode}")
 
 

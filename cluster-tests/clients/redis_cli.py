@@ -21,59 +21,45 @@ import tempfile
 import termios
 import time
 
+from harness import TIMEOUT
+
 SERVERS = {"redis": sys.argv[1], "ours": sys.argv[2]}
 FAMILIES = "string list hash set zset".split()
+NEW_PROMPT = r"\n[^\n]*127\.0\.0\.1:\d+\S*> \Z"
 
 
-def cli(port, *words, stdin=b"", seconds=20):
-    """What redis-cli prints, ended after that time."""
-    child = subprocess.Popen(["redis-cli", "-p", port, *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                             stderr=subprocess.STDOUT)
-    try:
-        output, _ = child.communicate(stdin, timeout=seconds)
-    except subprocess.TimeoutExpired:
-        child.terminate()
-        output, _ = child.communicate()
-    return output.decode(errors="replace")
+def cli(port, *words, stdin=b""):
+    """What redis-cli prints."""
+    done = subprocess.run(["redis-cli", "-p", port, *words], input=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          timeout=TIMEOUT)
+    return done.stdout.decode(errors="replace")
 
 
-def read_until_silent(terminal, seconds=5):
-    """What comes from a terminal: something, and then nothing for a while."""
-    output, end = b"", time.monotonic() + seconds
-    while time.monotonic() < end:
-        if not select.select([terminal], [], [], 0.15 if output else 0.1)[0]:
-            if output:
-                break
-            continue
-        try:
-            piece = os.read(terminal, 65536)
-        except OSError:
-            piece = b""
+def read_through(descriptor, pattern):
+    """The output up to the end of the pattern's first match. The rest of the last read is dropped."""
+    output, end = b"", time.monotonic() + TIMEOUT
+    while not (found := re.search(pattern.encode(), output)):
+        is_ready = time.monotonic() < end and select.select([descriptor], [], [], TIMEOUT)[0]
+        piece = os.read(descriptor, 65536) if is_ready else b""
         if not piece:
-            break
+            sys.exit(f"redis-cli never printed {pattern!r}, only {output[-2000:]!r}")
         output += piece
-    return output
+    return output[:found.end()]
 
 
-def on_a_terminal(port, words, typed=(), seconds=5):
-    """What redis-cli draws on a terminal, while somebody types; each piece is typed when the last has been answered."""
+def on_a_terminal(port, words, until, typed=()):
+    """What redis-cli draws on a terminal, up to the pattern `until`. Each line is typed at a new prompt."""
     pid, terminal = pty.fork()
     if pid == 0:
         os.environ.update(TERM="xterm", HOME=tempfile.gettempdir())
         # Without a size redis-cli asks the terminal for it, and takes what is typed for the answer.
         fcntl.ioctl(0, termios.TIOCSWINSZ, struct.pack("HHHH", 50, 160, 0, 0))
         os.execvp("redis-cli", ["redis-cli", "-p", port, *words])
-    output = read_until_silent(terminal) if typed else b""
-    for keys in typed:
-        os.write(terminal, keys.encode())
-        answer, end = read_until_silent(terminal), time.monotonic() + seconds
-        # A line has been answered when the next prompt is there, however long the server was silent.
-        while keys.endswith("\r") and not re.search(rb"\n[^\n]*> [^\n]*$", answer) and time.monotonic() < end:
-            answer += read_until_silent(terminal, 0.5)
-        output += answer
-    end = time.monotonic() + seconds
-    while not typed and time.monotonic() < end:
-        output += read_until_silent(terminal, 0.5)
+    output = b""
+    for line in typed:
+        output += read_through(terminal, NEW_PROMPT if output else r"> \Z")
+        os.write(terminal, f"{line}\r".encode())
+    output += read_through(terminal, until)
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)
     os.close(terminal)
@@ -82,7 +68,7 @@ def on_a_terminal(port, words, typed=(), seconds=5):
 
 def prompt(port, *words):
     """The lines that stand there in the end: what is drawn while one types is drawn again with each key."""
-    drawn = on_a_terminal(port, words, [line + "\r" for line in PROMPT]).split("\n")
+    drawn = on_a_terminal(port, words, r"\nOK\r\n", PROMPT).split("\n")
     return "\n".join(line.split("\r")[-1] or line.split("\r")[-2:][0] for line in drawn)
 
 
@@ -98,15 +84,13 @@ def fill(port):
     return cli(port, "--pipe", stdin=pipe.encode())
 
 
-def with_traffic(port, words, begun, commands):
-    """A mode that listens: once it has said that it has begun, commands run beside it."""
+def with_traffic(port, words, begun, commands, last):
+    """A mode that listens: once it has printed `begun`, commands run beside it. Ends with the line that has `last`."""
     child = subprocess.Popen(["redis-cli", "-p", port, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    output, end = b"", time.monotonic() + 10
-    while begun.encode() not in output and time.monotonic() < end:
-        output += read_until_silent(child.stdout.fileno(), 0.5)
+    output = read_through(child.stdout.fileno(), rf"{begun}.*\n")
     for command in commands:
         cli(port, *command)
-        output += read_until_silent(child.stdout.fileno())
+    output += read_through(child.stdout.fileno(), rf"{last}.*\n")
     child.terminate()
     return (output + child.communicate()[0]).decode(errors="replace")
 
@@ -129,7 +113,7 @@ def script_file(port, body, *words):
         return cli(port, "--eval", file.name, *words)
 
 
-HINTS = ["getex k", " ", "\x15hse\t", "\x15zrange k ", "\x15client ", "\x15\r"]
+HINTS = "getex k \x15hse\t\x15zrange k \x15client \x15"
 PROMPT = ["set greeting hello", "get greeting", "lrange list:1 0 -1", "hgetall hash:1", "zrange zset:1 0 -1 withscores", "nosuch",
           "get", "select 3", "select 0", "multi", "incr n", "exec", "help set", "help @pubsub", "2 ping",
           "eval 'return {1,\"a\",{2}}' 0", "hgetall hash:1", "zscore zset:1 a", "client getname", "monitor"]
@@ -145,23 +129,23 @@ MODES = {
     "pipe": fill,
     "prompt": lambda port: prompt(port),
     "prompt -3": lambda port: prompt(port, "-3"),
-    "hints": lambda port: on_a_terminal(port, [], HINTS),
-    "--stat": lambda port: on_a_terminal(port, ["--stat", "-i", "1"], seconds=3.5),
+    "hints": lambda port: on_a_terminal(port, [], NEW_PROMPT, [HINTS]),
+    "--stat": lambda port: on_a_terminal(port, ["--stat", "-i", "1"], r"(.*\n){5}"),
     "--bigkeys": lambda port: cli(port, "--bigkeys"),
     "--memkeys": lambda port: "\n".join(line for line in cli(port, "--memkeys").splitlines() if "found so far" not in line),
     "--hotkeys refused": lambda port: cli(port, "--hotkeys"),
     "--hotkeys": hot_keys,
-    "--latency": lambda port: cli(port, "--latency", seconds=2),
-    "--latency-history": lambda port: on_a_terminal(port, ["--latency-history", "-i", "1"], seconds=3),
+    "--latency": lambda port: cli(port, "--latency"),
+    "--latency-history": lambda port: on_a_terminal(port, ["--latency-history", "-i", "1"], r"(?s)\A.*?seconds range.*?seconds range"),
     "--scan": lambda port: "\n".join(sorted(cli(port, "--scan").splitlines())),
     "--scan pattern": lambda port: "\n".join(sorted(cli(port, "--scan", "--pattern", "list:1*").splitlines())),
-    "monitor": lambda port: with_traffic(port, ["monitor"], "OK", [["set", "a", "b"], ["get", 'q"uote'], ["-n", "2", "ping"]]),
-    "subscribe": lambda port: with_traffic(port, ["subscribe", "news", "more"], "more", [["publish", "news", "one"], ["publish", "more", "two"]]),
-    "psubscribe -3": lambda port: with_traffic(port, ["-3", "psubscribe", "n*"], "n*", [["publish", "news", "one"]]),
-    "ssubscribe": lambda port: with_traffic(port, ["ssubscribe", "shard"], "shard", [["spublish", "shard", "one"]]),
+    "monitor": lambda port: with_traffic(port, ["monitor"], "OK", [["set", "a", "b"], ["get", 'q"uote'], ["-n", "2", "ping"]], "ping"),
+    "subscribe": lambda port: with_traffic(port, ["subscribe", "news", "more"], r"more\n2", [["publish", "news", "one"], ["publish", "more", "two"]], "two"),
+    "psubscribe -3": lambda port: with_traffic(port, ["-3", "psubscribe", "n*"], r"n\*\n1", [["publish", "news", "one"]], "one"),
+    "ssubscribe": lambda port: with_traffic(port, ["ssubscribe", "shard"], r"shard\n1", [["spublish", "shard", "one"]], "one"),
     "--rdb": lambda port: to_a_file(port, "--rdb"),
     "--functions-rdb": lambda port: re.sub(r".*", "", cli(port, "--functions-rdb", "/tmp/functions.rdb")),
-    "--replica": lambda port: "\n".join(line.lower() for line in with_traffic(port, ["--replica"], "done", [["set", "r", "1"]]).splitlines()
+    "--replica": lambda port: "\n".join(line.lower() for line in with_traffic(port, ["--replica"], "done", [["set", "r", "1"]], '"r"').splitlines()
                                         if '"set"' in line.lower()),
     "--eval": lambda port: script_file(port, "return {KEYS[1], ARGV[1], redis.call('get', KEYS[1])}", "string:3", ",", "x"),
     "--eval error": lambda port: script_file(port, "return redis.call('nosuch')"),
