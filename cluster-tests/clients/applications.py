@@ -57,7 +57,6 @@ HAPROXY_OFFSET = 6
 ENTRY_OFFSET = 7
 # Enough for the nodes and every offset.
 PORTS = 30
-TIMEOUT = 120
 JOBS_PER_PHASE = 20
 # Under steady load, a producer pauses while so many of its jobs have not finished.
 BACKLOG_MAX = 20
@@ -123,7 +122,7 @@ class Application:
                 assert process.poll() is None, f"{process.args} has exited"
             return condition()
 
-        wait(f"{self.work.name}: {what}", holds, TIMEOUT)
+        wait(f"{self.work.name}: {what}", holds)
 
     def finished(self) -> list[str]:
         return (self.work / "finished").read_text().split()

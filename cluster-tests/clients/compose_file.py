@@ -17,7 +17,7 @@ from pathlib import Path
 import yaml
 
 from deployed import check_clients
-from harness import free_port, wait
+from harness import TIMEOUT, free_port, wait
 
 binary, file = (Path(argument).resolve() for argument in sys.argv[1:])
 services = yaml.safe_load(file.read_text())["services"]
@@ -70,7 +70,7 @@ processes = [start(first)]
 wait("the first node answers", lambda: status_of(first).returncode != 1, every=0.2)
 assert not healthy(first), "a node without its cluster is healthy"
 processes += map(start, others)
-wait("the cluster forms", lambda: all(map(formed, services)), seconds=180, every=1)
+wait("the cluster forms", lambda: all(map(formed, services)), seconds=2 * TIMEOUT, every=1)
 wait("all health checks pass", lambda: all(map(healthy, services)), every=0.2)
 check_clients(addresses.values(), PORTS["6380"], PORTS["26379"] if single else None, environment)
 processes[0].kill()

@@ -14,6 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from harness import TIMEOUT
+
 REPOSITORY = Path(__file__).resolve().parents[2]
 PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # An address of the test's own network namespace, which protected mode does not take for local.
@@ -102,7 +104,7 @@ class Container:
     def passes(self, check):
         assert self.process.poll() is None, self.log.read_text()
         command = [*self.enter, "sh", "-c", check]
-        result = subprocess.run(command, env=self.environment, capture_output=True, timeout=30, check=False)
+        result = subprocess.run(command, env=self.environment, capture_output=True, timeout=TIMEOUT, check=False)
         return result.returncode == 0
 
     def pid(self):
@@ -112,7 +114,7 @@ class Container:
         return int(subprocess.check_output(["ps", "-o", "uid=", str(self.pid())]))
 
     def output(self, status):
-        assert self.process.wait(timeout=60) == status, self.log.read_text()
+        assert self.process.wait(timeout=TIMEOUT) == status, self.log.read_text()
         return self.log.read_text()
 
     def stop(self):

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from harness import wait
+from harness import TIMEOUT, wait
 
 
 def check_clients(hosts, proxy_port, sentinel_port, environment, flags=()):
@@ -10,7 +10,7 @@ def check_clients(hosts, proxy_port, sentinel_port, environment, flags=()):
 
     def cli(host, port, words):
         command = ["redis-cli", *flags, "-h", host, "-p", str(port), *words.split()]
-        return subprocess.check_output(command, env=environment, text=True, timeout=30).split()
+        return subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT).split()
 
     def expect(host, port, words, reply):
         wait(f"{host}:{port} answers {words} with {reply}", lambda: cli(host, port, words) == reply, every=0.5)

@@ -10,7 +10,7 @@ import sys
 from http.client import HTTPConnection
 
 from container import OUTSIDE, Container, Image, isolate, run
-from harness import wait
+from harness import TIMEOUT, wait
 
 PING = "redis-cli ping | grep PONG"
 LOGIN = "redis-cli -a secret ping | grep PONG"
@@ -23,12 +23,12 @@ dropin = Image("dropin", binary, base, scratch)
 
 def cli(words):
     command = ["redis-cli", "-h", OUTSIDE, "--no-auth-warning", *words.split()]
-    return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False).stdout.strip()
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False).stdout.strip()
 
 
 def start(image, command="", check=PING, **service):
     container = Container(image, command, **service)
-    wait(f"`{command}` passes `{check}`", lambda: container.passes(check), seconds=120, every=0.05)
+    wait(f"`{command}` passes `{check}`", lambda: container.passes(check), every=0.05)
     return container
 
 
@@ -150,7 +150,7 @@ def released_image():
 
 
 def console_status(port):
-    connection = HTTPConnection(OUTSIDE, port, timeout=30)
+    connection = HTTPConnection(OUTSIDE, port, timeout=TIMEOUT)
     try:
         connection.request("GET", "/metrics")
         return connection.getresponse().status
@@ -160,7 +160,7 @@ def console_status(port):
 
 def start_dev(flags):
     container = Container(standard, f"dev --primaries 2 --replicas 0 {flags}")
-    wait("dev is ready", lambda: "is ready" in container.log.read_text(), seconds=120)
+    wait("dev is ready", lambda: "is ready" in container.log.read_text())
     return container
 
 

@@ -87,7 +87,7 @@ class Group:
             # The first success may be from before the fault.
             return sum(streak >= 2 for streak in streaks.values()) == self.size
 
-        wait(f"every worker {self.name} notifications succeeds, see {self.log}", has_recovered, 60, every=0.2)
+        wait(f"every worker {self.name} notifications succeeds, see {self.log}", has_recovered, every=0.2)
 
 
 class Comparison:

@@ -20,7 +20,7 @@ async function main() {
   const readAll = () => Promise.all(keys.map((key) => reader.get(key)));
   const writeAll = (value, options) => Promise.all(keys.map((key) => writer.set(key, value, options)));
   const sees = async (value) => {
-    for (const timeout = Date.now() + 20_000; (await readAll()).some((read) => read !== value); await sleep(10)) {
+    for (const timeout = Date.now() + 120_000; (await readAll()).some((read) => read !== value); await sleep(10)) {
       assert.ok(Date.now() < timeout, `the cache never shows ${value}`);
     }
   };

@@ -20,7 +20,7 @@ owner = writer.get_node_from_key("key").redis_connection if connect is RedisClus
 
 
 def expect(value: bytes | None) -> None:
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + 120
     while reader.get("key") != value:
         if time.monotonic() > deadline:
             sys.exit(f"the cache never showed {value!r}")

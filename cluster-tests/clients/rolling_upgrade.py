@@ -107,7 +107,7 @@ def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_ver
 
     first.stop()
     command = [old, "server", *first.mode, "--bind", "127.0.0.1", "--port", str(first.port), "--dir", first.dir]
-    refused = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    refused = subprocess.run(command, capture_output=True, text=True, timeout=harness.TIMEOUT, check=False)
     assert refused.returncode == 1 and f"has format {version(nodes[1])}" in refused.stderr, refused
 
     shutil.copy(Path(first.dir, "metadata.old"), Path(first.dir, "metadata.redb"))

@@ -23,7 +23,7 @@ call(port, "CONFIG", "SET", OPTION, QUERY_LIMIT)
 call(port, "SET", "slow", "x" * 1024)
 disconnections = int(info(port).get(COUNTER, 0))
 before = highest = resident(pid)
-client, chunk, sent = Connection(port, timeout=30), encode(["GET", "slow"]) * 2000, 0
+client, chunk, sent = Connection(port), encode(["GET", "slow"]) * 2000, 0
 try:
     while sent < QUERY_LIMIT + IN_FLIGHT:
         sent += len(chunk)

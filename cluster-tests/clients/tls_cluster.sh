@@ -58,7 +58,7 @@ serve() { # port, certificate, command...
 ports=()
 for name in pkcs1 pkcs8 sec1; do
   ports+=($((first + ${#ports[@]})))
-  serve "${ports[-1]}" "$name" "$binary" server --cluster-enabled yes
+  serve "${ports[-1]}" "$name" "$binary" server --cluster-enabled yes --cluster-failover-timeout 30000
 done
 cli --cluster create "${ports[@]/#/127.0.0.1:}" --cluster-yes >create.log
 cli -e -p "$first" acl setuser app on '>app-password' '~*' +@all -@admin >/dev/null

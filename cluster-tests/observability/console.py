@@ -15,7 +15,7 @@ import time
 import dev
 from playwright.sync_api import expect, sync_playwright
 
-from harness import Connection, call, free_ports, info, slot_of, wait
+from harness import TIMEOUT, Connection, call, free_ports, info, slot_of, wait
 
 binary, port = sys.argv[1], free_ports(dev.NODES)
 screenshots = sys.argv[2] if len(sys.argv) > 2 else None
@@ -107,8 +107,10 @@ def a_restricted_user_sees_no_keys(browser, console):
     screenshot(page, "restricted")
 
 
-expect.set_options(timeout=60_000)
-with dev.cluster(binary, port, "--appendonly", "no") as (_, console), sync_playwright() as playwright:
+expect.set_options(timeout=TIMEOUT * 1000)
+# One check waits for a failover, so the lease cannot be the longest.
+options = ["--appendonly", "no", "--cluster-failover-timeout", "5000"]
+with dev.cluster(binary, port, *options) as (_, console), sync_playwright() as playwright:
     chromium = shutil.which("chromium") or sys.exit("chromium is not on the PATH")
     browser = playwright.chromium.launch(executable_path=chromium, args=FLAGS)
     page = browser.new_page(viewport={"width": 1440, "height": 900}, color_scheme="dark")

@@ -9,7 +9,7 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness import Node, form, free_port, wait
+from harness import TIMEOUT, Node, form, free_port, wait
 
 NODES = 6
 HTTP_OFFSET = 1000
@@ -17,7 +17,7 @@ HTTP_OFFSET = 1000
 
 def get(url):
     """Ignores any proxy that the environment names."""
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30) as response:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=TIMEOUT) as response:
         return response.read().decode()
 
 
@@ -40,7 +40,7 @@ def cluster(binary, port, *options, tls=False):
         log = work / "dev.log"
         command = [binary, "dev", "--port", str(port), "--dir", work / "dev", *["--tls"] * tls]
         with running([*command, "--", "--io-threads", "1", "--cluster-auto-rebalance", "no", *options], log) as dev:
-            wait("the cluster is ready", lambda: dev.poll() is not None or "Ctrl-C" in log.read_text(), 90)
+            wait("the cluster is ready", lambda: dev.poll() is not None or "Ctrl-C" in log.read_text())
             console = re.search(r"Console: (\S+)", log.read_text()) or sys.exit(log.read_text())
             yield work, console[1]
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import dev
 
-from harness import free_port, free_ports, wait
+from harness import LONG_LEASE, free_port, free_ports, wait
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 binary, port = sys.argv[1], free_ports(dev.NODES)
@@ -54,7 +54,8 @@ with dev.standby(binary) as console:
     standby_metrics = set(re.findall(r"^nuthatch_standby_\w+", metrics, re.MULTILINE))
 
 # With TLS, the append log and a database limit, so that their metrics exist.
-with dev.cluster(binary, port, "--maxmemory", "1gb", "--database-maxmemory", "0", "900mb", tls=True) as (work, _):
+options = ["--maxmemory", "1gb", "--database-maxmemory", "0", "900mb", *LONG_LEASE]
+with dev.cluster(binary, port, *options, tls=True) as (work, _):
     tls = work / "dev/tls"
     cli = ["redis-cli", "-c", "-p", str(port), "--tls", "--cacert", tls / "ca.crt"]
     cli += ["--cert", tls / "tls.crt", "--key", tls / "tls.key"]
@@ -69,7 +70,7 @@ with dev.cluster(binary, port, "--maxmemory", "1gb", "--database-maxmemory", "0"
     command = ["prometheus", f"--config.file={configuration(work)}", f"--web.listen-address={address}"]
     with dev.running([*command, f"--storage.tsdb.path={work / 'tsdb'}"], work / "prometheus.log"):
         scraped_twice = "count(count_over_time(redis_up[1m]) > 1)"
-        wait("all nodes are scraped", lambda: values(scraped_twice) == [dev.NODES], 90, 0.5)
+        wait("all nodes are scraped", lambda: values(scraped_twice) == [dev.NODES], every=0.5)
         wait("both copies of each key are counted", lambda: values("sum(redis_db_keys)") == [60], every=0.5)
         assert values('sum(redis_commands_total{cmd="set"})') == [30]
         assert values(r'redis_errors_total{err="A\"}\\{"}') == [1]

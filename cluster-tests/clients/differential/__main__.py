@@ -96,7 +96,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1, help="how many programs to run")
     parser.add_argument("--size", type=int, default=400, help="steps in a program")
     parser.add_argument("--without", nargs="+", default=[], metavar="GLOB", help="differences not to accept")
-    parser.add_argument("--timeout", type=float, default=30, help="seconds to wait for a reply or message")
+    parser.add_argument("--timeout", type=float, default=harness.TIMEOUT, help="seconds to wait for a reply or message")
     parser.add_argument("--shrink", type=float, default=60, help="seconds to shrink a failure")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     parser.add_argument("--all-commands", action="store_true", help="fail unless every command ran")
@@ -128,7 +128,7 @@ def main() -> int:
             if mismatch:
                 failures += 1
                 # The verdict stands, so a short timeout can only spoil the transcript.
-                peer.timeout = ours.timeout = options.timeout / 15
+                peer.timeout = ours.timeout = min(options.timeout, 2)
                 report(seed, *shrink(run, program[: run.position + 1], mismatch, options.shrink))
                 if not options.keep_going:
                     return 1

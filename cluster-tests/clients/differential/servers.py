@@ -103,7 +103,7 @@ class Service:
         self.ports = ports
         self.nodes = list(nodes)
         self.replicas = replicas
-        self.timeout = 30.0
+        self.timeout: float = harness.TIMEOUT
         self.target: Node | None = None
         self.stopped: Node | None = None
         # To the own port of each running server.

@@ -9,7 +9,7 @@ Dalli.logger = Logger.new(nil)
 
 def connect(password)
   # With this limit, the server is the one that refuses a large value.
-  Dalli::Client.new("127.0.0.1:#{PORT}", username: USER, password: password, socket_timeout: 10, value_max_bytes: 4 << 20)
+  Dalli::Client.new("127.0.0.1:#{PORT}", username: USER, password: password, socket_timeout: 60, value_max_bytes: 4 << 20)
 end
 
 def show(name)

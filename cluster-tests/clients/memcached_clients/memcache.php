@@ -52,5 +52,5 @@ foreach ([1000000, 2000000] as $size) {
 }
 // The session handler has no login.
 if (!$user) {
-    use_sessions('memcache', "tcp://127.0.0.1:$port?timeout=10");
+    use_sessions('memcache', "tcp://127.0.0.1:$port?timeout=60");
 }

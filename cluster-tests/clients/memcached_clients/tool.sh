@@ -5,7 +5,7 @@ port=$1
 
 show() { # mode, awk program
   local result
-  result=$(timeout 20 /usr/share/memcached/scripts/memcached-tool "127.0.0.1:$port" "$1" | awk "$2" | tr -s '\r\n' ' ')
+  result=$(timeout 60 /usr/share/memcached/scripts/memcached-tool "127.0.0.1:$port" "$1" | awk "$2" | tr -s '\r\n' ' ')
   echo "$1: [${result% }]"
 }
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from applications import CACHE
-from harness import PROXY_OFFSET, Node, Server, call, form, free_ports, start_single
+from harness import LONG_LEASE, PROXY_OFFSET, Node, Server, call, form, free_ports, start_single
 
 HERE = Path(__file__).parent
 PACKAGES = [
@@ -35,6 +35,8 @@ TOOLS = CACHE / "search"
 PYTHON = TOOLS / "bin" / "python"
 # Other versions get another directory.
 NODE_TOOLS = TOOLS / f"node-{zlib.crc32(repr(NODE_PACKAGES).encode()):08x}"
+# A busy machine must not time a query out.
+LONG_QUERIES = ("--search-timeout", "60000")
 
 REDISVL_TESTS = """aggregation async_search_index bulk_operations embedcache field_modifier_ordering_integration flow
     flow_async key_separator_handling llmcache message_history multi_field_sorting_integration multi_prefix query
@@ -95,11 +97,11 @@ def start(binary, layout, root):
     """Returns the port to test."""
     base = free_ports(PROXY_OFFSET + 3)
     if layout == "standalone":
-        return Server(binary, root, base, ["--save", ""]).port
+        return Server(binary, root, base, ["--save", "", *LONG_QUERIES]).port
     if layout == "single":
-        nodes = start_single(binary, root, base)
+        nodes = start_single(binary, root, base, [*LONG_LEASE, *LONG_QUERIES])
     else:
-        options = ["--proxy-split-transactions", "yes", "--proxy-port"]
+        options = [*LONG_LEASE, *LONG_QUERIES, "--proxy-split-transactions", "yes", "--proxy-port"]
         nodes = [Node(binary, root, port, [*options, str(port + PROXY_OFFSET)]) for port in range(base, base + 3)]
         form(nodes, 3)
     return nodes[-1].port + PROXY_OFFSET

@@ -143,7 +143,12 @@ impl Unit {
         if self.suite == "memcached" {
             return vec![Server::standalone(binary, &options)];
         }
-        let node = |index| Server::stopped(Kind::Node, binary, if index == 0 { &options } else { &[] });
+        let node = |index| {
+            let mut node = Server::stopped(Kind::Node, binary, if index == 0 { &options } else { &[] });
+            // A busy machine must not end a lease.
+            node.add_options(&["--cluster-failover-timeout", "30000"]);
+            node
+        };
         Cluster::start_with(Shape::Sharded { shards: 3, replicas: 0 }, node).nodes
     }
 
