@@ -143,7 +143,7 @@ fn a_client_notices_no_move() {
 fn a_forwarded_client_keeps_its_session_scripts_and_writes() {
     // Only the first shard, which has the key `b`, has a replica.
     let [owner, entry, _replica] = Cluster::start_with(Shape::Sharded { shards: 2, replicas: 1 }, |_| {
-        let mut node = Server::stopped(Kind::Node, SERVER, &[]);
+        let mut node = Server::stopped(Kind::Node, SERVER, &["--cluster-failover-timeout", "30000"]);
         node.add_listeners();
         force_moves(&mut node);
         node

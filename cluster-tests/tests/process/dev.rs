@@ -16,6 +16,12 @@ use crate::subcommands::nuthatch;
 /// How many nodes a local cluster has at most.
 const MOST_NODES: u16 = 6;
 
+/// With the longest lease, a busy machine causes no failover.
+const LONG_LEASE: &str = "--cluster-failover-timeout 30000";
+
+/// A replicated shard waits for one lease after a restart.
+const RESTART_LEASE: &str = "--cluster-failover-timeout 5000";
+
 /// `nuthatch dev`, until it is dropped.
 struct LocalCluster {
     dev: Process,
@@ -26,8 +32,9 @@ struct LocalCluster {
 }
 
 impl LocalCluster {
+    /// The arguments end with `--` and options for the nodes.
     #[track_caller]
-    fn start(arguments: &[&str]) -> Self {
+    fn start(arguments: &str) -> Self {
         let port = free_dev_ports(MOST_NODES);
         let dir = TempDir::with_prefix(format!("nuthatch-dev-{port}-"));
         let dir = dir.expect("the temporary directory is writable");
@@ -35,12 +42,10 @@ impl LocalCluster {
         Self { dev, port, dir, first_line }
     }
 
-    fn run(port: u16, dir: &Path, arguments: &[&str]) -> (Process, String) {
+    fn run(port: u16, dir: &Path, arguments: &str) -> (Process, String) {
         let mut command = Command::new(SERVER);
-        command.args(["dev", "--port", &port.to_string(), "--dir"]).arg(dir.join("nodes")).args(arguments);
-        if !arguments.contains(&"--") {
-            command.arg("--");
-        }
+        command.args(["dev", "--port", &port.to_string(), "--dir"]).arg(dir.join("nodes"));
+        command.args(arguments.split(' '));
         // The defaults follow the machine's cores and its cgroup.
         command.args(["--io-threads", "2", "--memory-limit", "0"]);
         let log = dir.join("log");
@@ -52,7 +57,7 @@ impl LocalCluster {
     }
 
     /// Ends it as Ctrl-C does, and starts it with the same files.
-    fn restart(&mut self, arguments: &[&str]) {
+    fn restart(&mut self, arguments: &str) {
         self.dev.signal(Signal::INT).expect("told");
         self.dev.wait();
         (self.dev, self.first_line) = Self::run(self.port, self.dir.path(), arguments);
@@ -95,7 +100,8 @@ fn connect(port: u16) -> Connection {
 
 #[test]
 fn the_single_layout_serves_the_printed_addresses_and_the_tools_show_them() {
-    let mut cluster = LocalCluster::start(&["--layout", "single"]);
+    let arguments = format!("--layout single -- {RESTART_LEASE}");
+    let mut cluster = LocalCluster::start(&arguments);
     assert!(cluster.first_line.starts_with("A cluster of 3 nodes is ready"), "{}", cluster.first_line);
     let [proxy, sentinel, http] =
         [PLAIN, "Sentinel clients: ", "Console: http://"].map(|label| cluster.printed_port(label));
@@ -126,7 +132,7 @@ fn the_single_layout_serves_the_printed_addresses_and_the_tools_show_them() {
         assert!(refusal.contains("has one shard"), "{line}: {refusal}");
     }
 
-    cluster.restart(&["--layout", "single"]);
+    cluster.restart(&arguments);
     let mut client = connect(cluster.printed_port(PLAIN));
     assert_eq!(["SELECT 9", "INCR b"].map(|line| client.say(line)), ["+OK", ":3"]);
 }
@@ -134,7 +140,7 @@ fn the_single_layout_serves_the_printed_addresses_and_the_tools_show_them() {
 /// To kill a primary is what many try first.
 #[test]
 fn a_node_of_a_local_cluster_that_ended_is_started_again() {
-    let cluster = LocalCluster::start(&["--primaries", "1", "--replicas", "1", "--", "--appendonly", "no"]);
+    let cluster = LocalCluster::start("--primaries 1 --replicas 1 -- --appendonly no");
     let kill = |node| {
         let killed = cluster.process(node).expect("it answers");
         kill_process(Pid::from_raw(killed).expect("an id"), Signal::KILL).expect("killed");
@@ -153,7 +159,7 @@ fn a_node_of_a_local_cluster_that_ended_is_started_again() {
 
 #[test]
 fn a_local_cluster_starts_again_after_a_failover() {
-    let arguments = ["--primaries", "2", "--replicas", "1"];
+    let arguments = format!("--primaries 2 --replicas 1 -- {RESTART_LEASE}");
     let mut cluster = LocalCluster::start(&arguments);
     let ordered = cluster.ask(2, "CLUSTER FAILOVER").expect("it answers");
     assert_eq!(ordered, Frame::Simple("OK".into()));
@@ -161,7 +167,7 @@ fn a_local_cluster_starts_again_after_a_failover() {
     assert!(cluster.first_line.starts_with("A cluster of 4 nodes is ready"), "{}", cluster.first_line);
     assert_eq!(connect(cluster.printed_port(PLAIN)).say("MSET a 1 b 2 c 3 d 4"), "+OK");
     let roles = cluster.primaries();
-    cluster.restart(&["--primaries", "2", "--replicas", "2"]);
+    cluster.restart(&format!("--primaries 2 --replicas 2 -- {RESTART_LEASE}"));
     let shard = |roles: &[Option<i64>], node: usize| roles[node].unwrap_or(node as i64) % 2;
     let grown = cluster.primaries();
     assert!((0..4).all(|node| shard(&grown, node) == shard(&roles, node)), "{roles:?} {grown:?}");
@@ -171,7 +177,7 @@ fn a_local_cluster_starts_again_after_a_failover() {
 #[test]
 fn a_local_cluster_keeps_its_data_in_its_directory() {
     for replicas in [0, 1] {
-        let arguments = ["--primaries", "1", "--replicas", &replicas.to_string()];
+        let arguments = format!("--primaries 1 --replicas {replicas} -- {RESTART_LEASE}");
         let mut cluster = LocalCluster::start(&arguments);
         // Large enough to be loaded in the background.
         assert_eq!(
@@ -186,14 +192,13 @@ fn a_local_cluster_keeps_its_data_in_its_directory() {
 
 #[test]
 fn a_local_cluster_with_a_password_becomes_ready() {
-    let options = ["--primaries", "1", "--replicas", "0", "--", "--requirepass", "foo"];
-    let first = &LocalCluster::start(&options).first_line;
+    let first = &LocalCluster::start("--primaries 1 --replicas 0 -- --requirepass foo").first_line;
     assert!(first.starts_with("A cluster of 1 nodes is ready"), "{first}");
 }
 
 #[test]
 fn a_local_cluster_with_tls_prints_flags_that_work() {
-    let cluster = LocalCluster::start(&["--tls", "--primaries", "1", "--replicas", "1"]);
+    let cluster = LocalCluster::start(&format!("--tls --primaries 1 --replicas 1 -- {LONG_LEASE}"));
     assert!(cluster.first_line.starts_with("A cluster of 2 nodes is ready"), "{}", cluster.first_line);
     assert_eq!(cluster.ask(0, "PING"), None);
     eventually("it has printed everything", || cluster.dev.log().contains("Ctrl-C"));
@@ -209,7 +214,7 @@ fn a_local_cluster_with_tls_prints_flags_that_work() {
 #[test]
 fn nodes_that_start_at_once_become_one_cluster() {
     for _ in 0..8 {
-        let cluster = LocalCluster::start(&["--primaries", "3", "--replicas", "1"]);
+        let cluster = LocalCluster::start(&format!("--primaries 3 --replicas 1 -- {LONG_LEASE}"));
         assert!(cluster.first_line.starts_with("A cluster of 6 nodes is ready"), "{}", cluster.first_line);
         assert_eq!(cluster.primaries(), [None, None, None, Some(0), Some(1), Some(2)]);
     }

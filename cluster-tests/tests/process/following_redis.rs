@@ -35,7 +35,7 @@ const FILL: &str = "
     return 'OK'";
 
 fn redis(options: &[&str]) -> Server {
-    let fixed = ["--save", "", "--repl-diskless-sync-delay", "0", "--repl-timeout", "20"];
+    let fixed = ["--save", "", "--repl-diskless-sync-delay", "0"];
     Server::peer(Peer::Redis7, &[&fixed, options].concat())
 }
 
@@ -280,9 +280,9 @@ fn each_node_of_a_cluster_takes_the_keys_of_its_slots() {
     eventually("it says which command", || nodes.iter().all(says));
 }
 
-/// The primary of all slots, and its replica.
+/// The primary of all slots, and its replica. With the longest lease, a busy machine causes no failover.
 fn shard() -> [Server; 2] {
-    crate::shard(&["--enable-debug-command", "yes"])
+    crate::shard(&["--enable-debug-command", "yes", "--cluster-failover-timeout", "30000"])
 }
 
 /// Only a primary has a stream for it, and none that follows it can take over.

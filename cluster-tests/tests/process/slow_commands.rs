@@ -1,9 +1,9 @@
 //! A slow command delays only its own thread and the requests that need its slots. KEYS runs in steps.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Connection, Server, TIMEOUT, eventually};
 
 use crate::SERVER;
 
@@ -80,7 +80,7 @@ fn a_series_of_slow_commands_starves_neither_their_slot_nor_the_global_lock() {
         while !is_answered(&client) {
             slow.send_line("LCS text text LEN");
             assert!(slow.reply().starts_with(':'));
-            assert!(began.elapsed() < Duration::from_secs(60), "{request} is starved");
+            assert!(began.elapsed() < TIMEOUT, "{request} is starved");
         }
         assert!(!client.reply().starts_with('-'), "{request}");
         for _ in 0..3 {

@@ -44,6 +44,10 @@ fn stall_snapshot(server: &Server) -> TcpStream {
     reader
 }
 
+fn has_deferred_write(server: &Server) -> bool {
+    server.run("CLIENT LIST").lines().any(|line| line.contains(" cmd=set ") && !line.contains(" argv-mem=0 "))
+}
+
 #[track_caller]
 fn finish(server: &Server, mut reader: TcpStream, limit: u64) {
     let keys = server.number("current_save_keys_total");
@@ -81,7 +85,8 @@ fn reads_are_answered_while_writes_wait_for_a_hung_scratch_file() {
             let mut sizes = Vec::new();
             eventually("the writer waits", || {
                 sizes.push(server.run("DBSIZE") + &server.info("evicted_keys"));
-                sizes.last_chunk::<10>().is_some_and(|last| last[0] == last[9])
+                // A writer that a busy machine has not run yet changes nothing either.
+                sizes.last_chunk::<10>().is_some_and(|last| last[0] == last[9]) && has_deferred_write(&server)
             });
             assert_eq!(server.run("EXISTS absent"), "0");
             assert!(!writer.is_finished());
