@@ -2,7 +2,7 @@
 //!
 //! [`Server`] is what a test uses: Nuthatch or a [`Peer`] on a free loopback port, in a temporary directory. Tools that
 //! build their own command lines use [`Process`], the layer below it. [`Connection`] is the client of both, and
-//! [`Cluster`] forms a cluster of either.
+//! [`Cluster`] forms a cluster of either. [`simulate!`] runs a test with its servers in virtual time.
 //!
 //! The crate knows a server only as a binary, so it can start any release.
 
@@ -17,6 +17,7 @@ mod process;
 mod relay;
 mod reply;
 mod server;
+pub mod simulation;
 mod slow_link;
 mod waiting;
 mod wire;
@@ -36,7 +37,7 @@ pub use rustix::process::Signal;
 pub use server::{Kind, Server};
 pub use slow_link::SlowLink;
 
-/// How long a condition or a reply may take on the slowest machine. It only ends a test that has failed.
+/// How long a condition or a reply may take, in virtual time or on the slowest machine. It only ends a test that has failed.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the condition holds.

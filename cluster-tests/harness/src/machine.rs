@@ -1,7 +1,8 @@
 //! The machine under a server: a wall clock that can be set, a disk that can be full, and a boot ID.
 //!
-//! A preloaded library (`machine.c`) fakes them, so this works with any release. It needs glibc and a C compiler.
+//! A preloaded library (`machine/`) fakes them, so this works with any release. It needs glibc and a C compiler.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,11 +12,29 @@ use std::{env, fs};
 
 use tempfile::TempDir;
 
-use crate::{Kind, Server};
+use crate::{Kind, Server, simulation};
 
 const WRITABLE: &str = "the temporary directory is writable";
 
-static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| compile_library("machine", include_str!("machine.c")));
+macro_rules! sources {
+    ($($name:literal),*) => {
+        [$(($name, include_str!(concat!("machine/", $name)))),*]
+    };
+}
+
+const SOURCES: [(&str, &str); 9] = sources![
+    "machine.h",
+    "clocks.c",
+    "descriptors.c",
+    "files.c",
+    "network.c",
+    "processes.c",
+    "scheduler.c",
+    "sockets.c",
+    "threads.c"
+];
+
+pub(crate) static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| compile("machine", &SOURCES));
 
 /// Compiles C source for [`Server::preload`], and returns the library's path.
 ///
@@ -24,18 +43,33 @@ static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| compile_library("machine", 
 /// # Panics
 /// Without glibc, or if the compiler fails.
 pub fn compile_library(name: &str, source: &str) -> PathBuf {
+    compile(name, &[("library.c", source)])
+}
+
+/// Takes the names and texts of the files. The library is kept for later runs with the same files.
+fn compile(name: &str, sources: &[(&str, &str)]) -> PathBuf {
     if !cfg!(target_env = "gnu") {
         panic!("{name}.so replaces functions of glibc, which this system does not use");
     }
     let program = env::current_exe().expect("this program has a path");
     let output = program.parent().expect("a program is in a directory");
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(sources);
+    let library = output.join(format!("{name}-{hash:016x}.so"));
+    if library.exists() {
+        return library;
+    }
     let work = TempDir::new_in(output).expect("the build directory is writable");
-    fs::write(work.path().join("library.c"), source).expect("the build directory is writable");
-    let arguments = ["-shared", "-fPIC", "-o", "library.so", "library.c", "-ldl"];
-    let status = Command::new("cc").args(arguments).current_dir(&work).status();
-    assert!(status.expect("a C compiler is installed").success(), "{name}.c does not compile");
-    // A rename leaves the old file to the servers that have loaded it.
-    let library = output.join(format!("{name}.so"));
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-O2", "-o", "library.so"]).current_dir(&work);
+    for (file, text) in sources {
+        fs::write(work.path().join(file), text).expect("the build directory is writable");
+        if file.ends_with(".c") {
+            compiler.arg(file);
+        }
+    }
+    let status = compiler.args(["-ldl", "-lpthread"]).status();
+    assert!(status.expect("a C compiler is installed").success(), "{name}.so does not compile");
+    // With a rename, another test process never finds half a file.
     fs::rename(work.path().join("library.so"), &library).expect("the build directory is writable");
     library
 }
@@ -73,7 +107,9 @@ impl Machine {
             server.add_listeners();
         }
         server.set_variable("MACHINE", &directory.to_string());
-        server.preload(&LIBRARY);
+        if !simulation::is_active() {
+            server.preload(&LIBRARY);
+        }
         server
     }
 

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use crate::launch::{Launcher, bound};
-use crate::{Connection, TIMEOUT, wait_until};
+use crate::{Connection, TIMEOUT, simulation, wait_until};
 
 /// A running or exited child process.
 #[derive(Debug)]
@@ -54,10 +54,22 @@ impl Process {
 
     /// The most resident memory that it has had, in bytes. `None` if it has ended, or if the kernel lacks the figure, as gVisor does.
     pub fn peak_resident(&self) -> Option<u64> {
+        if simulation::is_active() {
+            return Some(simulation::peak_resident(self.id())).filter(|&peak| peak > 0);
+        }
         let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
         let kibibytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
         Some(kibibytes * 1024)
+    }
+
+    /// Lowers the peak to the present resident memory.
+    pub fn reset_peak_resident(&self) {
+        if simulation::is_active() {
+            simulation::reset_peak_resident(self.id());
+        } else {
+            fs::write(format!("/proc/{}/clear_refs", self.id()), "5").expect("the kernel has clear_refs");
+        }
     }
 
     /// The contents of the log file.
@@ -82,7 +94,7 @@ impl Process {
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+        simulation::send_signal(self.id(), signal)
     }
 
     /// Whether every thread is stopped or has exited. Always true on systems without `/proc`.

@@ -14,6 +14,7 @@ use nuthatch_proto::resp::Frame;
 use tempfile::TempDir;
 
 use crate::reply::{field, retry_after, to_text};
+use crate::simulation::{self, Host};
 use crate::{Connection, Peer, Process, Signal, TIMEOUT, eventually, free_port};
 
 /// What a process is.
@@ -43,6 +44,8 @@ pub struct Server {
     process: Option<Process>,
     /// The peak resident memory of the processes that it has killed.
     killed_peak: AtomicU64,
+    /// `None` in real time.
+    host: Option<Host>,
 }
 
 impl Server {
@@ -118,7 +121,12 @@ impl Server {
             environment: Vec::new(),
             process: None,
             killed_peak: AtomicU64::new(0),
+            host: simulation::is_active().then(Host::add),
         }
+    }
+
+    pub(crate) fn host(&self) -> &Host {
+        self.host.as_ref().expect("the test begins with `simulate!`")
     }
 
     fn started(mut self) -> Self {
@@ -190,6 +198,7 @@ impl Server {
         }
         command.arg("--dir").arg(self.directory.path()).args(&self.options).stdin(Stdio::null());
         command.envs(self.environment.iter().map(|(variable, value)| (variable, value)));
+        command.envs(self.host.iter().map(|host| ("SIMULATION_HOST", host.number().to_string())));
         command
     }
 
@@ -266,7 +275,7 @@ impl Server {
     pub fn reset_peak_resident(&self) {
         self.killed_peak.store(0, Relaxed);
         if let Some(process) = &self.process {
-            fs::write(format!("/proc/{}/clear_refs", process.id()), "5").expect("the kernel has clear_refs");
+            process.reset_peak_resident();
         }
     }
 
@@ -301,8 +310,10 @@ impl Server {
         };
         let process = self.process.as_ref().expect("it runs");
         process.signal(signal).expect("the process exists");
-        // The threads stop one after the other.
-        eventually("all its threads are stopped", || signal != Signal::STOP || process.is_paused());
+        // In real time, the threads stop one after the other.
+        if signal == Signal::STOP && !simulation::is_active() {
+            eventually("all its threads are stopped", || process.is_paused());
+        }
     }
 
     /// What it has logged since it was first started.

@@ -63,9 +63,11 @@ const FROZEN: [Ban; 4] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 18] = [
+const UNSAFE_FILES: [&str; 19] = [
     // One system call between fork and exec.
     "cluster-tests/harness/src/launch.rs",
+    // Calls into the scheduler's preloaded library.
+    "cluster-tests/harness/src/simulation/library.rs",
     // One call of a function that needs AVX2.
     "server/search/src/vector/kernel.rs",
     // Pointers of six bytes, for small collections.

@@ -58,6 +58,7 @@ fn write_all(client: &mut Connection) -> bool {
 
 #[test]
 fn an_insync_write_survives_its_primary() {
+    simulate!();
     let mut nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
     nodes[1].ok("CONFIG SET cluster-durability insync");
     for node in &nodes {
@@ -80,6 +81,7 @@ fn an_insync_write_survives_its_primary() {
 
 #[test]
 fn a_write_is_refused_without_enough_replicas_and_in_doubt_if_they_go_meanwhile() {
+    simulate!();
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
     let mut client = nodes[0].connect();
     assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
@@ -117,6 +119,7 @@ fn a_write_is_refused_without_enough_replicas_and_in_doubt_if_they_go_meanwhile(
 /// One write is in doubt for as long as there are too few replicas; what has nothing to do with it is not.
 #[test]
 fn scripts_and_transactions_are_in_doubt_only_for_what_they_wrote() {
+    simulate!();
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
     let mut client = nodes[0].connect();
     assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
@@ -145,6 +148,7 @@ fn scripts_and_transactions_are_in_doubt_only_for_what_they_wrote() {
 /// A write that came with it is in doubt, and all replies of a batch are decided together.
 #[test]
 fn a_transaction_that_changed_nothing_is_not_in_doubt() {
+    simulate!();
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
     let mut client = nodes[0].connect();
     assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
@@ -165,6 +169,7 @@ fn a_transaction_that_changed_nothing_is_not_in_doubt() {
 /// Clients try a command again that was answered so, and give up on others.
 #[test]
 fn a_primary_that_is_cut_off_answers_scripts_that_write_like_writes() {
+    simulate!();
     let nodes = shard(&[]);
     let mut client = nodes[0].connect();
     nodes[1..].iter().for_each(|node| node.signal("STOP"));
@@ -176,12 +181,14 @@ fn a_primary_that_is_cut_off_answers_scripts_that_write_like_writes() {
 
 #[test]
 fn a_primary_that_was_stopped_tells_nothing_that_is_over() {
+    simulate!();
     tells_nothing_that_is_over(&shard(&[]));
 }
 
 /// It had looked who serves the key before it waited for its turn, and wrote to what was a replica's copy by then.
 #[test]
 fn neither_does_one_that_is_slow_to_go_on() {
+    simulate!();
     let mut nodes = blank::<3>(&[]);
     nodes[0].restart_with(LATE_TURNS, "60");
     tells_nothing_that_is_over(&form(nodes));
@@ -227,6 +234,7 @@ fn tells_nothing_that_is_over(nodes: &[Server; 3]) {
 
 #[test]
 fn a_primary_that_ends_waits_for_a_replica_that_still_copies() {
+    simulate!();
     let mut nodes = shard(&[]);
     nodes[2].ok("CONFIG SET cluster-min-insync 1");
     let value = "x".repeat(100_000);
@@ -241,6 +249,7 @@ fn a_primary_that_ends_waits_for_a_replica_that_still_copies() {
 /// It was not there yet when the primary looked whether anybody follows, and the primary ended with the only copy.
 #[test]
 fn so_it_does_for_one_that_has_just_been_started() {
+    simulate!();
     let mut nodes = shard(&[]);
     nodes[2].ok("CONFIG SET cluster-min-insync 1");
     nodes[0].ok("SET a 1");
@@ -254,6 +263,7 @@ fn so_it_does_for_one_that_has_just_been_started() {
 /// What was written before another node was the primary may have been lost then: nothing is known of it.
 #[test]
 fn wait_says_nothing_of_what_was_written_before_another_node_led() {
+    simulate!();
     let nodes = shard(&[]);
     let mut client = nodes[0].connect();
     let mut silent = nodes[0].connect();
@@ -308,6 +318,7 @@ fn check_that_it_lasts(greeting: &str, write: fn(&mut Connection, usize) -> Opti
 
 #[test]
 fn one_connection_may_be_insync_where_the_others_are_not() {
+    simulate!();
     check_that_it_lasts("CLIENT DURABILITY insync", |client, number| {
         Some(client.try_say(&format!("SET k{number} {number}"))? == "+OK")
     });
@@ -315,6 +326,7 @@ fn one_connection_may_be_insync_where_the_others_are_not() {
 
 #[test]
 fn what_wait_has_seen_on_the_replicas_survives_the_primary() {
+    simulate!();
     check_that_it_lasts("CLIENT DURABILITY async", |client, number| {
         client.try_say(&format!("SET k{number} {number}"))?;
         Some(client.try_say("WAIT 1 1000")? == ":1")
@@ -324,6 +336,7 @@ fn what_wait_has_seen_on_the_replicas_survives_the_primary() {
 /// A replica that lacks so much takes long to have it, and all that comes behind it would be lost with it.
 #[test]
 fn a_very_large_value_is_answered_when_no_replica_lacks_it() {
+    simulate!();
     let nodes = shard(&[]);
     nodes[2].ok("CONFIG SET cluster-min-insync 1");
     let mut client = nodes[0].connect();
@@ -339,6 +352,7 @@ fn a_very_large_value_is_answered_when_no_replica_lacks_it() {
 
 #[test]
 fn a_copy_that_hears_nothing_of_its_primary_sends_readers_there() {
+    simulate!();
     let nodes = shard(&["--replica-max-lag", "200"]);
     nodes[0].ok("SET a 1");
     let read = || nodes[1].last_reply(&["READONLY", "GET a"]);
@@ -355,6 +369,7 @@ fn a_copy_that_hears_nothing_of_its_primary_sends_readers_there() {
 
 #[test]
 fn what_is_agreed_on_for_writes_holds_once_that_is_answered() {
+    simulate!();
     let nodes = shard(&[]);
     let mut client = nodes[0].connect();
     assert_eq!(client.query("CONFIG SET cluster-durability insync"), "+OK");
@@ -369,6 +384,7 @@ fn what_is_agreed_on_for_writes_holds_once_that_is_answered() {
 /// What a node knows may be old: another one may have set it otherwise.
 #[test]
 fn a_setting_is_agreed_on_although_it_seems_to_be_so() {
+    simulate!();
     let nodes = shard(&[]);
     let agreed = |node: &Server| node.cluster_info("cluster_metadata_applied").parse::<u64>().unwrap();
     let before = agreed(&nodes[0]);
@@ -378,6 +394,7 @@ fn a_setting_is_agreed_on_although_it_seems_to_be_so() {
 
 #[test]
 fn a_replica_publishes_keyspace_events_by_its_own_setting() {
+    simulate!();
     let nodes = shard(&[]);
     nodes[1].ok("CONFIG SET notify-keyspace-events KA");
     let mut listener = nodes[1].connect();

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::thread;
+use std::time::Duration;
 
 use nuthatch_harness::{Connection, Server, eventually};
 
@@ -15,9 +16,7 @@ const RUNNING: &str = "another member was not told to stop";
 const UNKNOWN: &str = "too many members are missing";
 
 fn options(more: &[&'static str]) -> Vec<&'static str> {
-    // A failover on a busy machine would make another node the last copy.
-    let common = "--cluster-shutdown-wait 3600 --cluster-node-timeout 1000 --cluster-durability insync \
-                  --cluster-failover-timeout 3000";
+    let common = "--cluster-shutdown-wait 3600 --cluster-node-timeout 1000 --cluster-durability insync";
     common.split(' ').chain(more.iter().copied()).collect()
 }
 
@@ -51,6 +50,7 @@ fn count(mut client: Connection) -> u64 {
 
 #[test]
 fn all_nodes_stop_in_turn_and_return_with_every_acknowledged_write() {
+    simulate!();
     for (persistence, order) in [(LOG, [0, 1, 2]), (SNAPSHOTS, [2, 1, 0])] {
         let mut nodes = single_layout::start::<3>(&options(persistence));
         let writers =
@@ -73,6 +73,7 @@ fn all_nodes_stop_in_turn_and_return_with_every_acknowledged_write() {
 
 #[test]
 fn a_cluster_stops_during_a_migration() {
+    simulate!();
     let mut nodes = form(blank::<4>(&options(LOG)), 2, 2);
     nodes[1].ok("CONFIG SET cluster-migration-max-rate 1kb");
     let mut client = nodes[1].connect();
@@ -92,6 +93,7 @@ fn a_cluster_stops_during_a_migration() {
 
 #[test]
 fn the_last_copy_waits_for_a_witness_but_not_for_a_proxy_only_node() {
+    simulate!();
     let start = |more| Server::start(SERVER, &options(more));
     let nodes = form([start(&[]), start(&[]), start(&["--witness", "yes"])], 1, 1);
     let sidecar = Server::proxy_only(SERVER, &nodes, &[]);
@@ -109,6 +111,7 @@ fn the_last_copy_waits_for_a_witness_but_not_for_a_proxy_only_node() {
 
 #[test]
 fn copies_that_are_told_to_stop_together_do_not_count_on_each_other() {
+    simulate!();
     // The topology lists a node as in sync while it drains its proxy port.
     let mut nodes = single_layout::start::<3>(&options(&["--proxy-drain-delay", "1000"]));
     let seed = nodes[0].address().to_string();
@@ -147,6 +150,7 @@ fn copies_that_are_told_to_stop_together_do_not_count_on_each_other() {
 
 #[test]
 fn a_node_that_has_not_rejoined_does_not_wait() {
+    simulate!();
     let [mut primary, mut replica, voter] = shard(&options(LOG));
     replica.signal("STOP");
     write_alone(&primary);
@@ -160,6 +164,7 @@ fn a_node_that_has_not_rejoined_does_not_wait() {
 
 #[test]
 fn a_member_that_returns_in_time_gets_the_last_copy() {
+    simulate!();
     let [mut primary, mut replica] = shard(&options(&["--cluster-node-timeout", "15000"]));
     replica.stop();
     write_alone(&primary);
@@ -172,6 +177,7 @@ fn a_member_that_returns_in_time_gets_the_last_copy() {
 
 #[test]
 fn the_last_copy_waits_for_silent_members_but_not_for_crashed_ones() {
+    simulate!();
     let [mut primary, mut replica, mut voter] = shard(&options(LOG));
     // This notice must not outlive the restart.
     replica.stop();
@@ -189,6 +195,7 @@ fn the_last_copy_waits_for_silent_members_but_not_for_crashed_ones() {
 
 #[test]
 fn a_copy_that_is_only_in_memory_waits_for_crashed_members() {
+    simulate!();
     let [mut primary, mut replica, mut voter] = shard(&options(&[]));
     replica.kill();
     write_alone(&primary);
@@ -203,6 +210,7 @@ fn a_copy_that_is_only_in_memory_waits_for_crashed_members() {
 
 #[test]
 fn the_last_copy_still_waits_after_a_pause_has_marked_it_as_failed() {
+    simulate!();
     let nodes = shard::<5>(&options(&[]));
     await_everywhere(&nodes, "cluster_metadata_voters", "5");
     let [mut primary, mut replica, voter, _fourth, _fifth] = nodes;
@@ -223,7 +231,33 @@ fn the_last_copy_still_waits_after_a_pause_has_marked_it_as_failed() {
 }
 
 #[test]
+fn the_last_copy_still_waits_while_it_knows_that_it_is_marked_as_failed() {
+    // Only in some schedules does the mark reach it.
+    simulate!([1, 2, 3, 4, 5]);
+    let nodes = shard::<5>(&options(&[]));
+    await_everywhere(&nodes, "cluster_metadata_voters", "5");
+    let [mut primary, mut replica, others @ ..] = nodes;
+    let id = primary.id();
+    replica.kill();
+    write_alone(&primary);
+    primary.signal("TERM");
+    await_log(&primary, RUNNING);
+    // It answers probes too late, but still hears the metadata group.
+    let links = others.each_ref().map(|other| primary.link_to(other));
+    links.iter().for_each(|link| link.shape(Duration::from_millis(1500), None));
+    eventually("it is marked as failed", || {
+        others[0].run("CLUSTER NODES").lines().any(|line| line.starts_with(&id) && line.contains(",fail "))
+    });
+    thread::sleep(Duration::from_secs(5));
+    drop(links);
+    replica.restart();
+    await_exit(&mut primary);
+    replica.await_reply("GET key", "last");
+}
+
+#[test]
 fn the_last_node_stops_although_the_addresses_of_the_others_are_silent() {
+    simulate!();
     let [mut primary, replica, voter] = shard(&options(LOG));
     let mut others = [replica, voter];
     let _silent = others.each_mut().map(|node| {
@@ -239,6 +273,7 @@ fn the_last_node_stops_although_the_addresses_of_the_others_are_silent() {
 
 #[test]
 fn a_node_that_cannot_save_keeps_its_data_and_holds_up_no_other() {
+    simulate!();
     let [mut primary, mut replica, mut voter] =
         shard(&options(&["--save", "3600 1", "--enable-protected-configs", "yes"]));
     replica.stop();

@@ -1,16 +1,15 @@
 //! `CLUSTER FAILOVER` waits out transient obstacles and names lasting ones.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use nuthatch_harness::{Cluster, Kind, Relay, Server, Shape, Shaper};
+use nuthatch_harness::{Cluster, Server, Shape};
 
 use crate::{SERVER, await_everywhere, blank, join, shard};
 
 #[test]
 fn a_healthy_shard_hands_over_at_once_and_back_again() {
-    let nodes = join(blank::<3>(&["--cluster-failover-timeout", "10000"]));
+    simulate!();
+    let nodes = join(blank::<3>(&[]));
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     for next in [1, 0, 1, 0] {
         nodes[..2].iter().for_each(|node| node.await_in_sync(&nodes[next]));
@@ -21,6 +20,7 @@ fn a_healthy_shard_hands_over_at_once_and_back_again() {
 
 #[test]
 fn replies_that_wait_for_another_replica_are_sent_after_the_handover() {
+    simulate!();
     let options = ["--cluster-durability", "insync", "--cluster-failover-timeout", "30000"];
     let nodes = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 2 }, &options);
     let [mut worker, mut producer] = [(); 2].map(|()| nodes[0].connect());
@@ -33,33 +33,15 @@ fn replies_that_wait_for_another_replica_are_sent_after_the_handover() {
     assert_eq!([producer.reply(), worker.reply()], [":1", "job"]);
 }
 
-/// Once it is on, delays every new connection, as the TLS handshake of a busy node does.
-struct SlowAccept(Arc<AtomicBool>);
-
-impl Shaper for SlowAccept {
-    async fn admit(&self) -> bool {
-        if self.0.load(SeqCst) {
-            tokio::time::sleep(Duration::from_millis(700)).await;
-        }
-        true
-    }
-}
-
 #[test]
-fn replicas_wait_for_a_new_primary_that_accepts_connections_slowly() {
-    let is_slow = Arc::new(AtomicBool::new(false));
-    let mut relays = Vec::new();
-    let nodes = Cluster::start_with(Shape::Single(3), |_| {
-        let mut node = Server::stopped(Kind::Node, SERVER, &["--cluster-failover-timeout", "10000"]);
-        let (ip, is_slow) = (node.address().ip(), Arc::clone(&is_slow));
-        let shapers = move |_| [(); 2].map(|()| SlowAccept(Arc::clone(&is_slow)));
-        let relay =
-            Relay::shaped((ip, 0).into(), (ip, node.port + 10_000).into(), shapers).expect("a port is free");
-        node.add_options(&["--cluster-announce-bus-port", &relay.address().port().to_string()]);
-        relays.push(relay);
-        node
-    });
-    is_slow.store(true, SeqCst);
+fn replicas_wait_for_a_new_primary_whose_handshake_is_slow() {
+    simulate!();
+    let nodes = Cluster::start(SERVER, Shape::Single(3), &["--cluster-failover-timeout", "10000"]);
+    // Two round trips take longer than the longest backoff between two handshakes.
+    let links = [0, 2].map(|replica| nodes[replica].link_to(&nodes[1]));
+    for link in &links {
+        link.shape(Duration::from_millis(350), None);
+    }
     nodes.fail_over(1);
     nodes[1].await_reply("SET key value", "OK");
     for replica in [0, 2] {
@@ -70,6 +52,7 @@ fn replicas_wait_for_a_new_primary_that_accepts_connections_slowly() {
 
 #[test]
 fn a_refusal_names_the_missing_majority() {
+    simulate!();
     let mut nodes = shard::<5>(&[]);
     await_everywhere(&nodes, "cluster_metadata_voters", "5");
     nodes[2..].iter_mut().for_each(Server::kill);
@@ -80,7 +63,8 @@ fn a_refusal_names_the_missing_majority() {
 
 #[test]
 fn a_refusal_names_the_running_script() {
-    let nodes = shard::<3>(&["--busy-reply-threshold", "1", "--cluster-failover-timeout", "10000"]);
+    simulate!();
+    let nodes = shard::<3>(&["--busy-reply-threshold", "1"]);
     let mut script = nodes[0].connect();
     script.send_line("EVAL \"while true do end\" 0");
     nodes[0].await_error("PING", "BUSY ");

@@ -27,6 +27,7 @@ fn store(primary: &Server, replica: &Server, value: &str) {
 
 #[test]
 fn a_shard_without_replicas_returns_and_can_get_one() {
+    simulate!();
     for options in [LOG, SNAPSHOTS] {
         let [mut node] = join(blank(options));
         for value in ["1", "2"] {
@@ -49,6 +50,7 @@ fn a_shard_without_replicas_returns_and_can_get_one() {
 
 #[test]
 fn a_live_replica_takes_over_and_the_disk_copy_resumes_by_partial_resync() {
+    simulate!();
     for options in [LOG, SNAPSHOTS] {
         let [mut primary, replica, _voter] = shard(options);
         store(&primary, &replica, "old");
@@ -66,6 +68,7 @@ fn a_live_replica_takes_over_and_the_disk_copy_resumes_by_partial_resync() {
 
 #[test]
 fn a_shard_waits_for_its_last_in_sync_member() {
+    simulate!();
     let [mut primary, mut replica, _voter] = shard(SNAPSHOTS);
     store(&primary, &replica, "old");
     primary.stop();
@@ -80,6 +83,7 @@ fn a_shard_waits_for_its_last_in_sync_member() {
 
 #[test]
 fn only_a_complete_copy_returns_alone_unless_an_operator_accepts_it() {
+    simulate!();
     for fsync in ["always", "everysec"] {
         let options = [LOG, &["--appendfsync", fsync, "--cluster-durability", "insync"]].concat();
         let [mut primary, mut replica, voter] = shard(&options);
@@ -100,6 +104,7 @@ fn only_a_complete_copy_returns_alone_unless_an_operator_accepts_it() {
 
 #[test]
 fn files_from_before_force_empty_are_set_aside() {
+    simulate!();
     let [mut primary, mut replica, voter] = shard(LOG);
     store(&primary, &replica, "old");
     crash([&mut primary, &mut replica]);
@@ -116,6 +121,7 @@ fn files_from_before_force_empty_are_set_aside() {
 
 #[test]
 fn a_restart_neither_loses_nor_revives_migrated_keys() {
+    simulate!();
     for options in [LOG, SNAPSHOTS] {
         let mut nodes = join(blank::<2>(options));
         nodes[0].ok("MSET key moved {key}deleted 1");
@@ -148,6 +154,7 @@ fn await_migration(node: &Server) {
 
 #[test]
 fn with_snapshots_alone_slots_are_on_every_disk_at_the_handover() {
+    simulate!();
     let [source, mut primary, mut replica] = join(blank(SNAPSHOTS));
     replica.replicate(&primary);
     source.ok("SET key moved");
@@ -171,6 +178,7 @@ fn with_snapshots_alone_slots_are_on_every_disk_at_the_handover() {
 
 #[test]
 fn with_snapshots_alone_slots_that_return_do_not_revive_the_old_snapshot() {
+    simulate!();
     let [mut first, mut second] = join(blank(SNAPSHOTS));
     first.ok("MSET key old {key}deleted 1");
     first.save();
@@ -190,6 +198,7 @@ fn with_snapshots_alone_slots_that_return_do_not_revive_the_old_snapshot() {
 
 #[test]
 fn a_restarted_node_serves_as_soon_as_it_reports_ok() {
+    simulate!();
     let [mut node] = join(blank(LOG));
     node.ok("SET key value");
     for _ in 0..3 {
@@ -210,6 +219,7 @@ fn a_restarted_node_serves_as_soon_as_it_reports_ok() {
 
 #[test]
 fn commands_wait_out_a_long_failover_timeout_after_a_restart_from_disk() {
+    simulate!();
     let mut nodes = shard::<2>(&["--appendonly", "yes", "--cluster-failover-timeout", "4000"]);
     nodes[0].run_all(&["SET key value", "WAITAOF 1 1 0"]);
     nodes.iter_mut().for_each(Server::kill);
@@ -225,6 +235,7 @@ fn commands_wait_out_a_long_failover_timeout_after_a_restart_from_disk() {
 
 #[test]
 fn a_member_that_returns_without_a_restart_is_no_longer_failed() {
+    simulate!();
     let nodes = join(blank::<3>(&["--cluster-node-timeout", "1000"]));
     let has_failed = || nodes[0].run("CLUSTER NODES").contains(",fail ");
     // The leader probes one of them first in each turn, and the other last.

@@ -2,6 +2,9 @@
 //!
 //! The node's manifest declares this target, so that it tests the `nuthatch` binary and builds no simulator.
 
+#[macro_use(simulate)]
+extern crate nuthatch_harness;
+
 mod admission;
 mod backup;
 mod balancing;
@@ -53,6 +56,7 @@ mod scripts;
 mod search;
 mod sentinel;
 mod service;
+mod simulation;
 mod single_layout;
 mod slow_commands;
 #[cfg(target_os = "linux")]

@@ -14,6 +14,7 @@ fn switch(nodes: &[Server; 3]) {
 
 #[test]
 fn neither_a_transaction_nor_a_script_empties_a_copy() {
+    simulate!();
     let nodes = shard(&["--replica-read-only", "no"]);
     let mut client = nodes[0].connect();
     assert_eq!(["MULTI", "FLUSHALL"].map(|line| client.query(line)), ["+OK", "+QUEUED"]);
@@ -27,6 +28,7 @@ fn neither_a_transaction_nor_a_script_empties_a_copy() {
 
 #[test]
 fn a_key_that_migrates_during_a_switch_stays_in_the_copy() {
+    simulate!();
     let nodes = shard(&[]);
     let other = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let mut client = nodes[0].connect();
@@ -43,6 +45,7 @@ fn a_key_that_migrates_during_a_switch_stays_in_the_copy() {
 
 #[test]
 fn a_primary_that_came_back_empty_neither_counts_nor_flushes_what_others_have() {
+    simulate!();
     let mut nodes = shard(&[]);
     nodes[1..].iter().for_each(|node| node.signal("STOP"));
     nodes[0].restart();
@@ -53,6 +56,7 @@ fn a_primary_that_came_back_empty_neither_counts_nor_flushes_what_others_have() 
 
 #[test]
 fn debug_changes_nothing_behind_the_back_of_replicas() {
+    simulate!();
     for node in &shard(&[])[..2] {
         for line in ["DEBUG POPULATE 10", "DEBUG RELOAD"] {
             node.refuses(line, "is not replicated");
@@ -62,6 +66,7 @@ fn debug_changes_nothing_behind_the_back_of_replicas() {
 
 #[test]
 fn a_transaction_reads_no_copy_that_has_become_too_old() {
+    simulate!();
     let nodes = shard(&[]);
     let mut client = nodes[1].connect();
     assert_eq!(client.query("READONLY"), "+OK");
@@ -75,6 +80,7 @@ fn a_transaction_reads_no_copy_that_has_become_too_old() {
 
 #[test]
 fn wait_is_not_for_what_others_write() {
+    simulate!();
     let nodes = shard(&["--cluster-writes-when-cut-off", "yes"]);
     let mut client = nodes[0].connect();
     assert_eq!(["SET a 1", "WAIT 1 0"].map(|line| client.query(line)), ["+OK", ":1"]);
@@ -88,6 +94,7 @@ fn wait_is_not_for_what_others_write() {
 
 #[test]
 fn the_durability_that_one_node_is_started_with_is_that_of_all() {
+    simulate!();
     let options: [&[&str]; 3] = [&["--cluster-durability", "insync"], &[], &[]];
     let nodes = form(options.map(|options| Server::start(SERVER, options)));
     nodes[1].await_text("CONFIG GET cluster-durability", "insync");
@@ -95,6 +102,7 @@ fn the_durability_that_one_node_is_started_with_is_that_of_all() {
 
 #[test]
 fn a_copy_at_a_limited_rate_has_what_is_written_meanwhile() {
+    simulate!();
     let mut nodes = shard(&["--replica-copy-max-rate", "20kb"]);
     let append = |node: &Server, value: &str| {
         for key in 0..200 {
