@@ -10,6 +10,7 @@ pub(crate) mod padded;
 pub(crate) mod prefetch;
 pub(crate) mod rng;
 pub(crate) mod size_class;
+pub mod switch_point;
 pub(crate) mod time_shift;
 pub(crate) mod work;
 

@@ -13,6 +13,7 @@ use crate::store::slot::{Hashed, Place};
 pub use crate::base::charge::codec_bytes;
 pub use crate::base::json_dialect::JsonDialect;
 pub use crate::base::padded::Padded;
+pub use crate::base::switch_point;
 pub use crate::command::keyspace::KeysProgress;
 pub use crate::engine::documents::Documents;
 pub use crate::engine::indexes::{SkippedIndexes, check_paths};

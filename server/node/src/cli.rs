@@ -71,6 +71,8 @@ struct RawArguments {
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     panics::end_the_process();
     clock::begin_at_rate();
+    #[cfg(debug_assertions)]
+    crate::sys::failpoints::enable_switch_points();
     if let Err(error) = mutation::begin() {
         return fail(&format!("nuthatch: {error}\n"));
     }

@@ -54,6 +54,30 @@ pub(crate) fn always_parallel() -> bool {
 #[doc(hidden)]
 pub const ALWAYS_MOVE: &str = "NUTHATCH_ALWAYS_MOVE";
 
+/// Whether the tests' scheduler runs this process, in virtual time.
+#[cfg(debug_assertions)]
+fn is_simulated() -> bool {
+    static IS_SET: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+    *IS_SET.get_or_init(|| std::env::var_os("SIMULATION_SEED").is_some())
+}
+
+/// In a simulation, reads the clock at each switch point. The scheduler may run another thread there.
+#[cfg(debug_assertions)]
+pub(crate) fn enable_switch_points() {
+    if is_simulated() {
+        nuthatch_engine::internal::switch_point::set_hook(|| _ = super::clock::monotonic());
+    }
+}
+
+/// Computing takes no virtual time, so a simulated script would need minutes to reach a timeout.
+#[cfg(debug_assertions)]
+pub(crate) fn charge_script() {
+    const TIME_BETWEEN_POLLS: Duration = Duration::from_micros(200);
+    if is_simulated() {
+        thread::sleep(TIME_BETWEEN_POLLS);
+    }
+}
+
 /// Waits for as long as [`LATE_TURNS`] says.
 #[cfg(debug_assertions)]
 pub(crate) fn be_late() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::SlotData;
+use crate::base::switch_point;
 use crate::store::mark::{Backoff, Holder, OnBusy};
 
 /// A slot that stays locked for this time is busy.
@@ -27,14 +28,20 @@ const _: () = assert!(size_of::<SlotCell>() == 64, "a slot is one cache line, an
 
 impl SlotCell {
     #[inline]
+    fn mutex(&self) -> &Mutex<SlotData> {
+        switch_point::reach();
+        &self.data
+    }
+
+    #[inline]
     pub(crate) fn lock(&self) -> MutexGuard<'_, SlotData> {
-        self.data.lock()
+        self.mutex().lock()
     }
 
     /// None if it is locked or reserved.
     #[inline]
     pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock().filter(|slot| slot.mark.is_free())
+        self.mutex().try_lock().filter(|slot| slot.mark.is_free())
     }
 
     /// None if a slow command has it. It may be reserved.
@@ -45,19 +52,19 @@ impl SlotCell {
 
     #[inline]
     pub(crate) fn lock_or(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
-        self.data.try_lock().or_else(|| self.lock_contended(on_busy))
+        self.mutex().try_lock().or_else(|| self.lock_contended(on_busy))
     }
 
     #[cold]
     fn lock_contended(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
         if on_busy == OnBusy::Wait {
-            return Some(self.data.lock());
+            return Some(self.mutex().lock());
         }
         let spins_left = SPINS_LEFT.get().checked_sub(1);
         let mut backoff = Backoff::BRIEF;
         let slot = match spins_left {
-            Some(_) => std::iter::from_fn(|| backoff.spin()).find_map(|()| self.data.try_lock()),
-            None => self.data.try_lock_for(BUSY_AFTER),
+            Some(_) => std::iter::from_fn(|| backoff.spin()).find_map(|()| self.mutex().try_lock()),
+            None => self.mutex().try_lock_for(BUSY_AFTER),
         };
         SPINS_LEFT.set(if slot.is_some() { 0 } else { spins_left.unwrap_or(SPINS_AFTER_BUSY) });
         slot
@@ -65,7 +72,7 @@ impl SlotCell {
 
     /// None if it stays locked for that time. It may be reserved.
     pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        if time.is_zero() { self.data.try_lock() } else { self.data.try_lock_for(time) }
+        if time.is_zero() { self.mutex().try_lock() } else { self.mutex().try_lock_for(time) }
     }
 
     /// None if it stays locked for that time, or reserved for more than a moment.
@@ -73,7 +80,7 @@ impl SlotCell {
     pub(crate) fn lock_within(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
         let mut backoff = Backoff::BRIEF;
         loop {
-            match self.data.try_lock_for(time)? {
+            match self.mutex().try_lock_for(time)? {
                 slot if slot.mark.is_free() => return Some(slot),
                 reserved => drop(reserved),
             }

@@ -14,6 +14,7 @@ use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{
     ClusterVersion, Node, Ports, ProcessId, Profile, RaftId, Role, Shard, SlotRange, StorageId, Topology,
 };
+use nuthatch_engine::internal::switch_point;
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -230,6 +231,7 @@ impl Views {
         // Under the channel's lock: a task that has seen this view must not get an older one from `subscribe`.
         self.published.send_modify(|published| {
             self.current.store(Arc::clone(&view));
+            switch_point::reach();
             *published = view;
         });
     }

@@ -71,6 +71,8 @@ impl Host for Commands<'_, '_> {
     }
 
     fn poll(&mut self) -> Control {
+        #[cfg(debug_assertions)]
+        crate::sys::failpoints::charge_script();
         let now = clock::since_epoch();
         self.batch.engine.polled_time = now;
         let may_suspend = self.isolation != Isolation::GlobalLock { may_suspend: false };
