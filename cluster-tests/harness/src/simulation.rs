@@ -8,7 +8,9 @@ mod library;
 mod noise;
 mod runner;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::{env, thread};
 
 pub use faults::{Link, Stall};
@@ -91,17 +93,33 @@ pub fn enter(default_seeds: &[u64], target: Target) -> bool {
     }
     let seeds = env::var(SEEDS).map_or_else(|_| default_seeds.to_vec(), |seeds| parse_seeds(&seeds));
     let mut failures = String::new();
-    for seed in seeds {
-        let outcome = run(&test, seed);
-        #[expect(clippy::print_stdout, reason = "the test runner shows it if the test fails")]
-        let () = println!("--- {test}, seed {seed}\n{}", outcome.output);
-        if !outcome.has_passed {
-            failures +=
-                &format!("\nSeed {seed} failed. To replay it: {}", replay_command(&test, seed, target));
-        }
+    for seed in failing_seeds(&test, &seeds) {
+        failures += &format!("\nSeed {seed} failed. To replay it: {}", replay_command(&test, seed, target));
     }
     assert!(failures.is_empty(), "{failures}");
     false
+}
+
+/// Runs as many seeds at a time as there are cores.
+fn failing_seeds(test: &str, seeds: &[u64]) -> BTreeSet<u64> {
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut failed = Vec::new();
+        while let Some(&seed) = seeds.get(next.fetch_add(1, Relaxed)) {
+            let outcome = run(test, seed);
+            #[expect(clippy::print_stdout, reason = "the test runner shows it if the test fails")]
+            let () = println!("--- {test}, seed {seed}\n{}", outcome.output);
+            if !outcome.has_passed {
+                failed.push(seed);
+            }
+        }
+        failed
+    };
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        let workers = Vec::from_iter((0..cores.min(seeds.len())).map(|_| scope.spawn(work)));
+        workers.into_iter().flat_map(|worker| worker.join().expect("the simulations start")).collect()
+    })
 }
 
 /// Writes past the test runner's capture, so that a test that passes shows it too.

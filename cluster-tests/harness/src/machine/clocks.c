@@ -43,7 +43,6 @@ clock_t clock(void) {
 int clock_nanosleep(clockid_t clock, int flags, const struct timespec *time, struct timespec *left) {
     if (!self) return REAL(clock_nanosleep)(clock, flags, time, left);
     Time origin = flags & TIMER_ABSTIME ? virtual_time(clock) : 0;
-    self->clock_readings = 0;
     spend(MICROSECOND);
     sleep_until(world->now + MAX(nanoseconds(*time), origin) - origin);
     return 0;

@@ -6,6 +6,7 @@
 
 #include <inttypes.h>
 #include <limits.h>
+#include <linux/memfd.h>
 #include <sys/mman.h>
 
 #define SHORTEST_SYNC (100 * MICROSECOND)
@@ -73,7 +74,7 @@ int fsync(int fd) { return self ? simulate_sync() : REAL(fsync)(fd); }
 int fdatasync(int fd) { return self ? simulate_sync() : REAL(fdatasync)(fd); }
 
 static int open_text(const char *text) {
-    int fd = memfd_create("text", MFD_CLOEXEC);
+    int fd = REAL(syscall)(SYS_memfd_create, "text", MFD_CLOEXEC);
     if (fd >= 0) REAL(pwrite64)(fd, text, strlen(text), 0);
     return fd;
 }

@@ -99,10 +99,6 @@ struct Thread {
     /* When it runs even without its event. 0 if it is runnable. */
     Time deadline;
     Time cpu_time;
-    /* Those of its scripts, since it last waited or moved data. */
-    int clock_readings;
-    char *stack;
-    size_t stack_size;
     /* A futex. */
     uint32_t has_turn;
     pid_t tid;
@@ -243,6 +239,7 @@ void send_bytes(Socket *socket, const void *bytes, size_t len);
 void peek_bytes(const Socket *socket, size_t skipped, void *bytes, size_t len);
 void consume_bytes(Socket *socket, size_t len);
 void shut_writing(Socket *socket);
+void stop_listening(Socket *listener);
 void close_socket(Socket *socket);
 uint32_t readiness(Socket *socket);
 void notify(Socket *socket);

@@ -148,13 +148,18 @@ void shut_writing(Socket *socket) {
     socket->has_sent_fin = true;
 }
 
-void close_socket(Socket *socket) {
-    while (socket->state == SOCKET_LISTENING && socket->next_queued) {
-        Socket *queued = socket->next_queued;
-        socket->next_queued = queued->next_queued;
+void stop_listening(Socket *listener) {
+    while (listener->next_queued) {
+        Socket *queued = listener->next_queued;
+        listener->next_queued = queued->next_queued;
         queued->resets_on_close = true;
         close_socket(queued);
     }
+    listener->state = SOCKET_NEW;
+}
+
+void close_socket(Socket *socket) {
+    if (socket->state == SOCKET_LISTENING) stop_listening(socket);
     bool is_open = socket->state == SOCKET_CONNECTED || socket->state == SOCKET_QUEUED;
     bool drops_data = socket->arrived > socket->read;
     if (is_open && (drops_data || socket->resets_on_close)) {

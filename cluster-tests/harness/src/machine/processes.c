@@ -5,7 +5,6 @@
 #include "machine.h"
 
 #include <limits.h>
-#include <semaphore.h>
 #include <signal.h>
 #include <spawn.h>
 #include <sys/prctl.h>
@@ -22,7 +21,6 @@ typedef struct {
     char *const *arguments;
     char *const *environment;
     int error;
-    sem_t is_done;
 } Spawn;
 
 Process *find_process(pid_t pid) {
@@ -53,7 +51,7 @@ static void *spawn_and_reap(void *argument) {
                                    spawn->environment);
     process->pid = pid;
     spawn->error = error;
-    sem_post(&spawn->is_done);
+    if (!error) give_turn(process->main_thread);
     siginfo_t status;
     while (!error && waitid(P_PID, pid, &status, WEXITED | WNOWAIT) && errno == EINTR) continue;
     bury(process);
@@ -96,7 +94,7 @@ static void release(Process *process) {
     process->state = PROCESS_UNUSED;
 }
 
-/* The child gets the turn at once, so that nothing else runs while it loads. */
+/* The child runs next, so that nothing else does while it loads. */
 int posix_spawnp(pid_t *pid, const char *program, const posix_spawn_file_actions_t *actions,
                  const posix_spawnattr_t *attributes, char *const arguments[], char *const environment[]) {
     if (!self) return REAL(posix_spawnp)(pid, program, actions, attributes, arguments, environment);
@@ -128,10 +126,8 @@ int posix_spawnp(pid_t *pid, const char *program, const posix_spawn_file_actions
                    .attributes = attributes,
                    .arguments = renamed,
                    .environment = completed};
-    sem_init(&spawn.is_done, 0, 0);
-    give_turn(process->main_thread);
+    world->running = process->main_thread;
     if (REAL(pthread_create)(&process->reaper, NULL, spawn_and_reap, &spawn)) abort_simulation("no thread");
-    while (sem_wait(&spawn.is_done)) continue;
     await_turn();
     if (spawn.error) release(process);
     *pid = process->pid;

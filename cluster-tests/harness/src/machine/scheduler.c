@@ -20,13 +20,9 @@
 
 #define CALL_COST (10 * MICROSECOND)
 #define BYTE_COST ((Time)5)
-#define CLOCK_COST (MICROSECOND / 5)
-/* One call in this many lets another thread run. */
-#define SWITCH_ODDS 16
-/* A long Lua script runs on a stack of its own, and does about this much work between two readings of the clock. */
-#define SCRIPT_COST (100 * MICROSECOND)
-/* A script counts as long after this many readings without a wait or a transfer. */
-#define LONG_SCRIPT_READINGS 100
+#define CLOCK_COST (MICROSECOND / 10)
+#define CALLS_PER_SWITCH 16
+#define READINGS_PER_SWITCH 128
 
 World *world;
 THREAD_LOCAL Thread *self;
@@ -110,7 +106,6 @@ bool await_event(Event event, Time deadline) {
     int saved_errno = errno;
     self->event = event;
     self->deadline = deadline;
-    if (event != TIMER_EVENT) self->clock_readings = 0;
     Thread *next = choose_next();
     if (next != self) {
         give_turn(next);
@@ -150,27 +145,26 @@ void spend(Time duration) {
     }
 }
 
-void spend_on_bytes(size_t len) {
-    self->clock_readings = 0;
-    spend(len * BYTE_COST);
-}
+void spend_on_bytes(size_t len) { spend(len * BYTE_COST); }
 
-/* Charges this thread for a call, and may let other threads run. */
-void switch_point(void) {
-    spend(CALL_COST);
-    if (!one_in(SWITCH_ODDS)) return;
+static void preempt_one_in(uint64_t odds) {
+    if (!one_in(odds)) return;
     Host *host = &world->hosts[self->process->host];
     Time stall = host->thread_stall;
     host->thread_stall = 0;
     sleep_until(world->now + stall);
 }
 
-/* Work between two calls often reads the clock, so threads also switch there. */
+/* Charges this thread for a call, and may let other threads run. */
+void switch_point(void) {
+    spend(CALL_COST);
+    preempt_one_in(CALLS_PER_SWITCH);
+}
+
+/* Threads also switch between two calls: debug builds read the clock before each slot lock for that. */
 void count_clock_reading(void) {
-    if (one_in(SWITCH_ODDS)) switch_point();
-    char *frame = __builtin_frame_address(0);
-    bool is_script = frame < self->stack || frame >= self->stack + self->stack_size;
-    spend(is_script && ++self->clock_readings > LONG_SCRIPT_READINGS ? SCRIPT_COST : CLOCK_COST);
+    preempt_one_in(READINGS_PER_SWITCH);
+    spend(CLOCK_COST);
 }
 
 static void *watch_for_hang(void *unused) {
@@ -203,7 +197,7 @@ static void move_descriptor(int from, int to) {
 }
 
 static void create_world(uint64_t seed) {
-    move_descriptor(memfd_create("simulation", 0), WORLD_FD);
+    move_descriptor(REAL(syscall)(SYS_memfd_create, "simulation", 0), WORLD_FD);
     move_descriptor(epoll_create1(0), WATCH_FD);
     if (ftruncate(WORLD_FD, sizeof(World))) _exit(1);
     map_world();
@@ -217,7 +211,7 @@ static void create_world(uint64_t seed) {
     REAL(pthread_create)(&watchdog, NULL, watch_for_hang, NULL);
 }
 
-/* A new process already has the turn; see `posix_spawnp`. */
+/* A new process finds its record in `running`; see `posix_spawnp`. */
 __attribute__((constructor)) static void enter_world(void) {
     const char *seed = getenv("SIMULATION_SEED");
     if (!seed) return;

@@ -153,8 +153,8 @@ int accept4(int fd, __SOCKADDR_ARG address, socklen_t *size, int flags) {
     switch_point();
     Socket *listener = socket_of(fd);
     if (!listener) return await_kernel(fd, POLLIN) ? -1 : REAL(accept4)(fd, address, size, flags);
-    if (listener->state != SOCKET_LISTENING) return fail_with(EINVAL);
     while (!listener->next_queued) {
+        if (listener->state != SOCKET_LISTENING) return fail_with(EINVAL);
         if (!is_blocking(fd)) return fail_with(EAGAIN);
         await_event((Event)listener, NEVER);
     }
@@ -174,9 +174,14 @@ int shutdown(int fd, int how) {
         if (self) world->kernel_has_changed = true;
         return REAL(shutdown)(fd, how);
     }
-    if (socket->state != SOCKET_CONNECTED) return fail_with(ENOTCONN);
-    if (how != SHUT_WR) socket->is_read_shut = true;
-    if (how != SHUT_RD) shut_writing(socket);
+    if (socket->state == SOCKET_LISTENING) {
+        if (how != SHUT_WR) stop_listening(socket);
+    } else if (socket->state == SOCKET_CONNECTED) {
+        if (how != SHUT_WR) socket->is_read_shut = true;
+        if (how != SHUT_RD) shut_writing(socket);
+    } else {
+        return fail_with(ENOTCONN);
+    }
     notify(socket);
     deliver_packets();
     return 0;

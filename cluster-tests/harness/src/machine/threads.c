@@ -27,12 +27,8 @@ static void leave_world(void *round) {
 /* Puts the calling thread under the scheduler, and waits for its first turn. */
 void adopt_thread(Thread *thread) {
     self = thread;
-    self->tid = gettid();
+    self->tid = REAL(syscall)(SYS_gettid);
     await_turn();
-    pthread_attr_t attributes;
-    pthread_getattr_np(pthread_self(), &attributes);
-    pthread_attr_getstack(&attributes, (void **)&self->stack, &self->stack_size);
-    pthread_attr_destroy(&attributes);
     if (self == self->process->main_thread) {
         pthread_key_create(&exit_key, leave_world);
     } else {
@@ -52,6 +48,7 @@ static Start starts[MAX_THREADS];
 static void *run_thread(void *thread) {
     adopt_thread(thread);
     Start start = starts[self - world->threads];
+    sleep_until(world->now);
     return start.run(start.argument);
 }
 
@@ -62,6 +59,10 @@ int pthread_create(pthread_t *handle, const pthread_attr_t *attributes, void *(*
     int error = REAL(pthread_create)(handle, attributes, run_thread, thread);
     if (error) abort_simulation("cannot start a thread: %s", strerror(error));
     thread->handle = *handle;
+    // The new thread runs at once, because even its start changes the resident memory.
+    give_turn(thread);
+    await_turn();
+    receive_signals();
     switch_point();
     return 0;
 }
