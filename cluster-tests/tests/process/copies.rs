@@ -5,8 +5,7 @@ use nuthatch_proto::resp::Frame;
 
 use crate::{await_everywhere, blank, join, shard};
 
-// A machine that runs many tests at once may pause a process for longer than a lease lasts.
-const OPTIONS: &[&str] = &["--enable-debug-command", "yes", "--cluster-writes-when-cut-off", "yes"];
+const OPTIONS: &[&str] = &["--enable-debug-command", "yes"];
 
 /// One write of each kind of value, and keys enough for most slots.
 fn fill(node: &Server, from: usize) {
@@ -47,7 +46,26 @@ fn compare(primary: &Server, replica: &Server) {
 }
 
 #[test]
+fn the_offset_in_info_and_role_includes_every_answered_write() {
+    simulate!();
+    let [primary, _replica] = shard(&[]);
+    let mut client = primary.connect();
+    let mut previous = 0;
+    for _ in 0..100 {
+        let replies = client.run_pipeline(&[vec!["INCR", "n"], vec!["INFO", "replication"], vec!["ROLE"]]);
+        let offset = replies[2].as_elements().and_then(|role| role[1].as_integer()).expect("an offset");
+        let info = replies[1].as_text().expect("text");
+        assert!(
+            offset > previous && info.contains(&format!("master_repl_offset:{offset}\r\n")),
+            "{offset}: {info}"
+        );
+        previous = offset;
+    }
+}
+
+#[test]
 fn a_replica_copies_follows_and_takes_over() {
+    simulate!();
     let mut nodes = cluster();
     fill(&nodes[0], 0);
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
@@ -81,6 +99,7 @@ fn a_replica_copies_follows_and_takes_over() {
 /// The primary's pings must not wait until the whole of a large slot is there.
 #[test]
 fn a_slot_may_take_longer_to_copy_than_a_primary_may_be_silent() {
+    simulate!();
     let nodes = cluster();
     // The first slot that is copied.
     nodes[0].ok("DEBUG POPULATE 150000 {06S}");
@@ -92,6 +111,7 @@ fn a_slot_may_take_longer_to_copy_than_a_primary_may_be_silent() {
 /// Below cluster version 3 slots are sent whole.
 #[test]
 fn large_values_change_while_a_replica_copies_them() {
+    simulate!([1, 705_369]);
     for version in ["0", "2"] {
         let options =
             [OPTIONS, &["--cluster-max-version", version, "--replica-copy-max-rate", "500kb"]].concat();
@@ -128,6 +148,7 @@ fn large_values_change_while_a_replica_copies_them() {
 /// Two values that are longer than any message between nodes: a string, and a hash of many fields.
 #[test]
 fn values_longer_than_a_message_are_copied_and_followed() {
+    simulate!();
     let nodes = cluster();
     let text = "v".repeat(20 << 20);
     let set = |words: &[&str]| nodes[0].try_command(words).expect("it answers");
@@ -148,6 +169,7 @@ fn values_longer_than_a_message_are_copied_and_followed() {
 /// As `redis-cli --cluster del-node` does it.
 #[test]
 fn a_replica_can_be_reset_right_after_it_was_forgotten() {
+    simulate!();
     let nodes = cluster();
     fill(&nodes[0], 0);
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
@@ -162,6 +184,7 @@ fn a_replica_can_be_reset_right_after_it_was_forgotten() {
 
 #[test]
 fn an_operator_changes_the_primary_and_alone_gives_lost_data_up() {
+    simulate!();
     let mut nodes = cluster();
     nodes[2].ok("CONFIG SET witness yes");
     nodes[2].await_error("CLUSTER ADDSLOTS 0", "is a witness");
@@ -192,6 +215,7 @@ const SLOW: &str = "redis.call('INCR', KEYS[1]) \
 
 #[test]
 fn a_planned_switch_waits_for_a_command_that_takes_long() {
+    simulate!();
     let nodes = shard::<3>(OPTIONS);
     nodes[0].ok("CONFIG SET busy-reply-threshold 1");
     let mut count = 0;
@@ -214,6 +238,7 @@ fn a_planned_switch_waits_for_a_command_that_takes_long() {
 
 #[test]
 fn scripts_and_watches_follow_a_planned_switch() {
+    simulate!();
     let nodes = shard::<3>(OPTIONS);
     let count = || {
         let counted =
@@ -249,6 +274,7 @@ fn scripts_and_watches_follow_a_planned_switch() {
 /// Two nodes hold the data, and a third one only votes.
 #[test]
 fn with_a_witness_one_copy_goes_on_and_one_that_hears_nobody_falls_silent() {
+    simulate!();
     let mut nodes = cluster();
     nodes[2].ok("CONFIG SET witness yes");
     nodes[2].await_error("CLUSTER ADDSLOTS 0", "is a witness");
@@ -286,6 +312,7 @@ fn await_watcher(nodes: &[Server; 6]) -> usize {
 
 #[test]
 fn a_node_outside_the_metadata_group_names_the_leader_while_there_is_one() {
+    simulate!();
     let mut nodes = join(blank::<6>(OPTIONS));
     let watcher = await_watcher(&nodes);
     nodes.swap(0, watcher);
@@ -300,6 +327,7 @@ fn a_node_outside_the_metadata_group_names_the_leader_while_there_is_one() {
 /// Only five nodes vote. The sixth may follow the very node that is gone.
 #[test]
 fn a_replica_outside_the_metadata_group_takes_over() {
+    simulate!();
     let mut nodes = join(blank::<6>(OPTIONS));
     let replica = await_watcher(&nodes);
     nodes[replica].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));

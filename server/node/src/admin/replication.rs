@@ -170,7 +170,7 @@ fn show(follower: &Follower, reply: &mut ReplyWriter<'_>) {
 fn role_in_shard(call: &Call<'_>, cluster: &MetadataHandle, reply: &mut ReplyWriter<'_>) {
     let (view, report) = (cluster.view(), cluster.replication().report());
     let address = |node| view.topology.node(node).map(|node| &node.address);
-    let offset = i64::try_from(report.offset.0).unwrap_or(i64::MAX);
+    let offset = i64::try_from(call.node.effects.log.end().0).unwrap_or(i64::MAX);
     let looks_like_replica = call.node.looks_like_replica_to(&call.session.client);
     if looks_like_replica || report.role == Some(Role::Replica) {
         let shard = if looks_like_replica { view.single_shard() } else { view.topology.shard_of(view.me) };

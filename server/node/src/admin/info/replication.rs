@@ -93,6 +93,9 @@ fn list(page: &mut Page, source: &Source<'_>, followers: &[Arc<Follower>], first
 /// What a node of a cluster says.
 fn in_shard(page: &mut Page, source: &Source<'_>, cluster: &MetadataHandle) {
     let (view, report, now) = (cluster.view(), cluster.replication().report(), clock::lease());
+    // The report's offset may lack writes that have been answered.
+    let log = &source.node.effects.log;
+    let (first, end) = log.span();
     let address = |node| view.topology.node(node).map(|node| (node.address.host.as_str(), node.address.port));
     let seconds = |then: u64| now.saturating_sub(then) / 1000;
     let looks_like_replica = source.client.is_some_and(|client| source.node.looks_like_replica_to(client));
@@ -107,8 +110,8 @@ fn in_shard(page: &mut Page, source: &Source<'_>, cluster: &MetadataHandle) {
             ("master_link_status", &if report.linked { "up" } else { "down" }),
             ("master_last_io_seconds_ago", &since(report.heard)),
             ("master_sync_in_progress", &u8::from(report.copying)),
-            ("slave_read_repl_offset", &report.offset),
-            ("slave_repl_offset", &report.offset),
+            ("slave_read_repl_offset", &end),
+            ("slave_repl_offset", &end),
             (
                 "replica_staleness_ms",
                 &view.replication.freshness.age(view.topology.applied()).map_or(-1, i128::from),
@@ -141,13 +144,11 @@ fn in_shard(page: &mut Page, source: &Source<'_>, cluster: &MetadataHandle) {
         );
     }
     list(page, source, &followers, report.replicas.len());
-    let log = &source.node.effects.log;
-    let (first, end) = log.span();
     page.fields(&[
         ("master_failover_state", &"no-failover"),
         ("master_replid", &shard.map_or_else(|| source.node.effects.feed.status().replid, replid)),
         ("master_replid2", &"0".repeat(40)),
-        ("master_repl_offset", &report.offset),
+        ("master_repl_offset", &end),
         ("second_repl_offset", &-1),
         ("repl_backlog_active", &u8::from(source.node.effects.is_logged())),
         ("repl_backlog_size", &log.capacity()),
