@@ -9,6 +9,7 @@ use crate::SERVER;
 
 #[test]
 fn a_lost_shard_fails_its_requests_without_waiting_until_it_is_back() {
+    simulate!();
     let nodes = two_shards(&["--cluster-node-timeout", "600000", "--cluster-require-full-coverage", "no"]);
     let client = &mut nodes[0].connect_proxy();
     run_all(client, "SET a 1; SET b 2; CONFIG SET proxy-timeout 200");
@@ -28,6 +29,8 @@ fn a_lost_shard_fails_its_requests_without_waiting_until_it_is_back() {
 
 #[test]
 fn a_handshake_with_a_failed_primary_is_not_cut_short() {
+    // In about four schedules of ten, the resumed primary finds the live dial before one that has timed out.
+    simulate!([1, 2, 3, 5, 10, 13, 14, 318_698]);
     let options = ["--cluster-node-timeout", "3000", "--proxy-timeout", "50000"];
     let nodes = Cluster::start(SERVER, Shape::Sharded { shards: 3, replicas: 0 }, &options);
     let entry = &nodes[nodes.owner(0)];
@@ -45,6 +48,7 @@ fn a_handshake_with_a_failed_primary_is_not_cut_short() {
 
 #[test]
 fn commands_without_keys_do_not_end_the_outage_of_a_primary_without_a_lease() {
+    simulate!();
     let mut nodes = Cluster::start(SERVER, Shape::Single(3), &["--proxy-timeout", "200"]);
     let primary = nodes.owner(0);
     let client = &mut nodes[primary].connect_proxy();
@@ -62,7 +66,8 @@ fn commands_without_keys_do_not_end_the_outage_of_a_primary_without_a_lease() {
 
 #[test]
 fn a_change_of_functions_that_is_lost_with_the_primary_is_sent_again() {
-    let mut nodes = trio(&["--cluster-failover-timeout", "2000"]);
+    simulate!();
+    let mut nodes = trio(&[]);
     let client = &mut nodes[1].connect_proxy();
     run_all(client, "GET a");
     let requests = nodes[1].number("proxy_requests");
@@ -78,6 +83,7 @@ fn a_change_of_functions_that_is_lost_with_the_primary_is_sent_again() {
 
 #[test]
 fn min_replicas_to_write_refuses_nothing_in_a_planned_failover() {
+    simulate!();
     let nodes = trio(&["--min-replicas-to-write", "1"]);
     thread::scope(|scope| {
         let failovers = scope.spawn(|| [1, 2, 0].repeat(4).into_iter().for_each(|to| nodes.fail_over(to)));

@@ -10,6 +10,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
@@ -86,9 +87,13 @@ pub(crate) struct Line {
 
 impl Line {
     /// Takes a forwarding link over after its handshake, and returns the local address too. It frees its place: [`LinkId`] limits
-    /// the number of links, and they must not crowd out Raft.
+    /// the number of links, and they must not crowd out Raft. Fails if the entry node has closed the connection.
     pub(crate) fn move_to_current_runtime(self) -> io::Result<(Reader, Writer, SocketAddr)> {
         let stream = self.reader.source.unsplit(self.writer.sink).move_to_current_runtime()?;
+        // An entry node sends nothing until it is answered, so only the end of the connection can be there.
+        if SockRef::from(stream.socket()).peek(&mut [MaybeUninit::uninit()]).is_ok() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
         let local = stream.socket().local_addr()?;
         let (source, writer) = split(stream);
         Ok((Reader { source, ..self.reader }, writer, local))

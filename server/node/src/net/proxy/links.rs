@@ -26,7 +26,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::dispatch::thread::Thread;
 use crate::sys::clock;
 use crate::sys::limits::LinkDescriptor;
-use crate::transport::direct::{Line, LinkId};
+use crate::transport::direct::{LinkId, Reader, Writer};
 use crate::transport::mux::{Mux, Recipient, Status, heartbeat};
 use crate::transport::pipe::Pipe;
 use crate::transport::stream::Address;
@@ -260,19 +260,21 @@ impl Links {
         let (mut incoming, mut tasks) =
             (self.cluster.shared.forwarding.add_io_thread(), HashMap::<_, JoinHandle<_>>::new());
         while let Some((link, line)) = incoming.recv().await {
+            // After a pause, dials that have timed out arrive in any order. They must not replace the link that followed them.
+            let Ok(connection) = line.move_to_current_runtime() else { continue };
             tasks.retain(|_, task| !task.is_finished());
             // A write that is still in the old link must not overtake the client's later ones.
             if let Some(predecessor) = tasks.remove(&link) {
                 predecessor.abort();
                 self.thread.node.clients.kill_forwarded(link);
             }
-            tasks.insert(link, spawn_local(Rc::clone(&self).run_inbound(link, line)));
+            tasks.insert(link, spawn_local(Rc::clone(&self).run_inbound(link, connection)));
         }
     }
 
-    async fn run_inbound(self: Rc<Self>, link: LinkId, line: Line) {
+    async fn run_inbound(self: Rc<Self>, link: LinkId, connection: (Reader, Writer, SocketAddr)) {
         let Some(_descriptor) = self.take_descriptor() else { return };
-        let Ok((reader, mut writer, local)) = line.move_to_current_runtime() else { return };
+        let (reader, mut writer, local) = connection;
         writer.put(heartbeat(self.reported_floor()));
         let accept = |frame: &Frame, pipe, recipient: Recipient| {
             if let Ok(addr) = frame.address.parse::<SocketAddr>() {
