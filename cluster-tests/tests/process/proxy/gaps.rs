@@ -1,5 +1,8 @@
 //! A subscriber or a target of invalidations that has missed anything is disconnected.
 
+use std::thread;
+use std::time::Duration;
+
 use nuthatch_harness::{Cluster, Shape, eventually};
 
 use super::entry::{listed, lone_primary, sidecar, subscribe};
@@ -11,6 +14,7 @@ const NEVER_FORGOTTEN: [&str; 2] = ["--cluster-node-timeout", "600000"];
 
 #[test]
 fn only_the_subscribers_of_a_missed_message_are_disconnected() {
+    simulate!();
     let nodes = lone_primary(&NEVER_FORGOTTEN);
     let entry = sidecar(&nodes, &[]);
     let mut affected = [subscribe(&entry), entry.connect_proxy(), entry.connect()];
@@ -33,6 +37,7 @@ fn only_the_subscribers_of_a_missed_message_are_disconnected() {
 
 #[test]
 fn a_subscriber_whose_link_to_a_running_primary_breaks_is_disconnected() {
+    simulate!();
     let options =
         [&NEVER_FORGOTTEN[..], &["--notify-keyspace-events", "KA", "--proxy-timeout", "1000"]].concat();
     let nodes = lone_primary(&options);
@@ -51,6 +56,7 @@ fn a_subscriber_whose_link_to_a_running_primary_breaks_is_disconnected() {
 
 #[test]
 fn a_subscriber_is_disconnected_if_a_new_primary_has_not_waited_for_it() {
+    simulate!();
     let mut nodes = Cluster::start(
         SERVER,
         Shape::Single(3),
@@ -68,7 +74,28 @@ fn a_subscriber_is_disconnected_if_a_new_primary_has_not_waited_for_it() {
 }
 
 #[test]
+fn an_earlier_pause_of_its_node_costs_a_subscriber_nothing_when_the_primary_restarts() {
+    simulate!();
+    let mut nodes = Cluster::start(SERVER, Shape::Single(3), &[]);
+    // The first node leads the metadata group, and so can register the restart before the failover.
+    nodes.fail_over(1);
+    nodes.settle();
+    let entry = sidecar(&nodes, &[]);
+    let mut subscriber = entry.connect_proxy();
+    run_all(&mut subscriber, "SET a 1");
+    entry.signal("STOP");
+    // Longer than the lease, but the link to the primary survives it.
+    thread::sleep(Duration::from_secs(1));
+    entry.signal("CONT");
+    run_all(&mut subscriber, "SUBSCRIBE news");
+    nodes[1].restart();
+    run_all(&mut entry.connect_proxy(), "SET a 2; PUBLISH news 1");
+    assert_eq!(next(&mut subscriber), "message news 1");
+}
+
+#[test]
 fn a_subscriber_is_disconnected_if_it_was_cut_off_from_a_new_primary() {
+    simulate!();
     let mut network = Network::start(Shape::Single(3), &NEVER_FORGOTTEN);
     let entry = sidecar(&network.nodes, &[]);
     let mut subscriber = entry.connect_proxy();
@@ -86,6 +113,7 @@ fn a_subscriber_is_disconnected_if_it_was_cut_off_from_a_new_primary() {
 
 #[test]
 fn a_subscriber_stays_if_it_misses_only_the_copy_of_a_message() {
+    simulate!();
     let nodes = Cluster::start(
         SERVER,
         Shape::Single(1),
@@ -109,6 +137,7 @@ fn a_subscriber_stays_if_it_misses_only_the_copy_of_a_message() {
 
 #[test]
 fn a_target_of_invalidations_is_disconnected_after_its_node_was_forgotten() {
+    simulate!();
     let nodes = lone_primary(&[]);
     let entry = sidecar(&nodes, &[]);
     let mut target = entry.connect_proxy();

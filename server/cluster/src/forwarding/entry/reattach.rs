@@ -100,7 +100,8 @@ impl Move {
         if self.epoch.0 > old.0 + 1 && (was_paused || !is_planned) {
             return Err(Halt::Disconnect);
         }
-        Ok(was_paused || self.epoch != old)
+        // In the same epoch, the new channel's probe finds out whether the primary has kept serving.
+        Ok(self.epoch != old)
     }
 
     /// Ends when the state has moved or the new primary has failed. The next attempt repeats a move that failed.
@@ -141,7 +142,7 @@ impl Move {
                         channels.refresh(routes);
                         return Ok(());
                     };
-                    channels.paused_in = None;
+                    channels.paused_in.take_if(|paused_in| *paused_in != self.epoch);
                     Stage::subscribed(index, channels.host.now(), routes)
                 }
                 Stage::Waiting { index, deadline, until } => {
