@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use nuthatch_engine::Rng;
-use nuthatch_harness::{Cluster, Kind, Machine, Server, Shape, eventually, free_ports, wait_for};
+use nuthatch_harness::{Cluster, Kind, Machine, Server, Shape, eventually, free_ports, simulation, wait_for};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
 use nuthatch_tls::authority::{Authority, server_options};
@@ -116,10 +116,11 @@ impl Deployment {
         options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
         options.extend(self.persistence());
         let has_preset = self.has(Sharded) && self.has(Full) && !self.has(Held);
+        // In real time, a busy machine must cause no failover or timeout that the step does not expect.
+        let can_starve = self.is_cluster() && !simulation::is_active();
         let conditional = [
-            // A busy machine must cause no failover or timeout that the step does not expect.
-            (self.is_cluster(), ("cluster-failover-timeout", "3000")),
-            (self.is_cluster(), ("proxy-timeout", "30000")),
+            (can_starve, ("cluster-failover-timeout", "3000")),
+            (can_starve, ("proxy-timeout", "30000")),
             (self.has(Compressed), ("value-compression", "yes")),
             (self.has(Insync), ("cluster-durability", "insync")),
             (self.has(Sharded), ("cluster-databases", "4")),

@@ -112,15 +112,34 @@ fn hash_write(field: usize, rng: &mut Rng) -> String {
 }
 
 /// The writers' few slots would come to hold most of a small cache, and then fit in no other shard.
-fn trim_slots(deployment: &Deployment) {
-    const KEPT: usize = 16;
+fn cap_slots_at_a_third_of_the_cache(deployment: &Deployment) {
     for tag in TAGS {
         let mut client = deployment.owner(tag).server.connect();
         client.talk(&[("SELECT 2", "+OK")]);
+        let kept = client.run("DBSIZE").as_integer().expect("a number") as usize / 3;
         let reply = client.ask(&format!("KEYS {{{tag}}}cached:*")).expect("it answers");
         let keys = reply.as_elements().expect("a list of keys").iter().filter_map(|key| key.as_text());
-        Form::Plain.run(&mut client, &Vec::from_iter(keys.skip(KEPT).map(|key| format!("DEL {key}"))));
+        Form::Plain.run(&mut client, &Vec::from_iter(keys.skip(kept).map(|key| format!("DEL {key}"))));
     }
+}
+
+/// Over the whole run, the queue exceeds its quota only by what the threads may count late.
+fn fill_queue_to_its_quota(owner: &Server) {
+    // The ninth item of 8,000 bytes crosses 64 KiB.
+    const FITTING: i64 = 9;
+    // Two other IO threads, three workers and replication's two threads may each count one item late.
+    const UNCOUNTED: i64 = 7;
+    let mut client = owner.connect();
+    client.talk(&[("SELECT 3", "+OK")]);
+    let push = format!("RPUSH {{{}}}queue {}", TAGS[0], padded(0, 8000));
+    let refusal = loop {
+        let reply = client.ask(&push).expect("it answers");
+        match reply.as_integer() {
+            Some(len) => assert!(len <= FITTING + UNCOUNTED, "the queue has {len} items"),
+            None => break reply,
+        }
+    };
+    assert!(refusal.as_error().is_some_and(|error| error.starts_with("OOM")), "at the quota: {refusal:?}");
 }
 
 /// Makes sure that the limits are reached, the hash is large, and values are compressed.
@@ -132,15 +151,10 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
             .run(&mut owner.connect(), &Vec::from_iter((0..HASH_FIELDS).map(|field| hash_write(field, rng))));
     }
     if deployment.has(Quotas) {
-        let mut client = owner.connect();
-        client.talk(&[("SELECT 3", "+OK")]);
-        let push = format!("RPUSH {{{}}}queue {}", TAGS[0], padded(0, 8000));
-        // Each other thread that has written may count one push late: two IO threads, three workers and replication's two.
-        let refusal = (0..10 + 7).map(|_| client.say(&push)).find(|reply| !reply.starts_with(':'));
-        assert!(refusal.as_ref().is_some_and(|reply| reply.starts_with("-OOM")), "at the limit: {refusal:?}");
+        fill_queue_to_its_quota(owner);
     }
     if deployment.has(Full) && deployment.has(Sharded) && !deployment.has(Limited) {
-        trim_slots(deployment);
+        cap_slots_at_a_third_of_the_cache(deployment);
     }
     if deployment.has(Full) || deployment.has(Quotas) {
         let mut client = if deployment.is_cluster() { owner.connect_proxy() } else { owner.connect() };

@@ -1,4 +1,4 @@
-//! What a seed draws, and which pairs of feature and step a run has covered.
+//! What a seed draws, and which pairs of feature and step the seeds cover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -110,16 +110,20 @@ impl Plan {
     }
 }
 
-/// How often each step has passed while each feature was on.
+/// How often each step is taken in a run that starts with each feature.
 #[derive(Default)]
 pub(super) struct Coverage(BTreeMap<(&'static str, Feature), usize>);
 
 impl Coverage {
-    pub(super) fn add(&mut self, features: &Features, step: &Step) {
-        features.iter().for_each(|&feature| *self.0.entry((step.name, feature)).or_default() += 1);
+    pub(super) fn add(&mut self, plan: &Plan) {
+        for step in &plan.steps {
+            for &feature in &plan.features {
+                *self.0.entry((step.name, feature)).or_default() += 1;
+            }
+        }
     }
 
-    /// The steps and features that never ran.
+    /// The steps and features that no seed has.
     pub(super) fn missing(&self) -> Vec<String> {
         let (steps, mut features): (BTreeSet<_>, Features) = self.0.keys().copied().unzip();
         features.insert(if setting("OLD_BINARY").is_some() { Held } else { Mixed });
@@ -132,7 +136,7 @@ impl Coverage {
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = FEATURES.map(|feature| format!("{feature:?}"));
-        writeln!(f, "\nThe lifecycle test covered {} pairs of step and feature:", self.0.len())?;
+        writeln!(f, "The seeds cover {} pairs of step and feature:", self.0.len())?;
         write!(f, "{:20} {}", "", names.join(" "))?;
         for step in &STEPS {
             write!(f, "\n{:20}", step.name)?;

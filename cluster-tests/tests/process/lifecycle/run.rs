@@ -20,7 +20,7 @@ use super::steps::{Backup, Step, back_up};
 use super::{memory, workload};
 use crate::sentinel::{column, primary_port};
 
-pub(super) struct Run<'a> {
+pub(super) struct Run {
     pub(super) load: Option<Load>,
     pub(super) application: Application,
     pub(super) deployment: Deployment,
@@ -35,18 +35,18 @@ pub(super) struct Run<'a> {
     /// The version of the function library, unless the step may have taken it back.
     pub(super) library: Option<usize>,
     pub(super) backup: Option<Backup>,
-    trace: &'a mut Vec<String>,
+    steps_taken: usize,
 }
 
-impl<'a> Run<'a> {
-    pub(super) fn start(features: Features, mut rng: Rng, trace: &'a mut Vec<String>) -> Self {
-        trace.push(format!("{features:?}"));
+impl Run {
+    pub(super) fn start(features: Features, mut rng: Rng) -> Self {
+        println!("{features:?}");
         let mut deployment = Deployment::start(features, &mut rng);
         deployment.configure(&memory::draw_policy(&deployment, &mut rng));
         deployment.configure(&memory::limits(&deployment, 1));
         let nodes =
             deployment.nodes.iter().map(|node| (node.server.port, node.machine.clock_error(), node.is_old));
-        trace[0] += &format!("; port, clock error, is old: {:?}", Vec::from_iter(nodes));
+        println!("  port, clock error, is old: {:?}", Vec::from_iter(nodes));
         let mut run = Self {
             load: None,
             application: Application::start(&deployment, rng.below(2) == 0),
@@ -59,7 +59,7 @@ impl<'a> Run<'a> {
             versions: vec![Data::new()],
             library: None,
             backup: None,
-            trace,
+            steps_taken: 0,
         };
         run.check_library();
         run.write_keys(30);
@@ -71,7 +71,8 @@ impl<'a> Run<'a> {
 
     pub(super) fn take(&mut self, step: &Step) {
         let begun = Instant::now();
-        self.trace.push(step.name.to_owned());
+        self.steps_taken += 1;
+        println!("{}", step.name);
         let is_held = self.deployment.has(Feature::Held);
         self.allowance = Allowance { is_held, ..Allowance::default() };
         let is_current = self.deployment.is_cluster() && !is_held;
@@ -140,12 +141,12 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn steps_taken(&self) -> usize {
-        self.trace.len() - 1
+        self.steps_taken
     }
 
-    /// Adds a detail of the current step to the trace.
-    pub(super) fn note(&mut self, detail: impl AsRef<str>) {
-        self.trace.last_mut().expect("a step has begun").extend(["; ", detail.as_ref()]);
+    /// Prints a detail of the current step, which a failure shows.
+    pub(super) fn note(&self, detail: impl AsRef<str>) {
+        println!("  {}", detail.as_ref());
     }
 
     /// Call it just before the disruption.

@@ -16,7 +16,7 @@ pub(super) struct Step {
     pub(super) name: &'static str,
     /// The run must have one of these, if there are any.
     pub(super) needs: &'static [Feature],
-    pub(super) run: fn(&mut Run<'_>),
+    pub(super) run: fn(&mut Run),
 }
 
 macro_rules! steps {
@@ -66,7 +66,7 @@ pub(super) static STEPS: [Step; 37] = steps![
     regions::fill_standby [Standby],
 ];
 
-impl Run<'_> {
+impl Run {
     fn one_or_all_nodes(&mut self) -> Vec<usize> {
         let count = self.deployment.nodes.len();
         let nodes = if self.rng.below(2) == 0 { vec![self.rng.below(count)] } else { (0..count).collect() };

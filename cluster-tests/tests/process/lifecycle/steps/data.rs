@@ -19,7 +19,7 @@ const OPTIONS: [(&str, &[&str]); 6] = [
 ];
 
 /// Producers first repeat their last messages. The comparison with the model finds any that was added twice.
-pub(super) fn write(run: &mut Run<'_>) {
+pub(super) fn write(run: &mut Run) {
     // Between machines a message can age by days, but then an expiry time removes its stream too.
     for (key, value) in
         run.data().iter().filter(|(key, value)| key.kind == Type::Stream && value.expiry.is_some())
@@ -32,7 +32,7 @@ pub(super) fn write(run: &mut Run<'_>) {
     run.write_keys(20);
 }
 
-pub(super) fn flush(run: &mut Run<'_>) {
+pub(super) fn flush(run: &mut Run) {
     let command = run.choose(&["FLUSHALL", "FLUSHALL ASYNC", "FLUSHDB"]);
     run.allowance.loses_writes = true;
     run.deployment.primaries().into_iter().for_each(|index| run.server(index).ok(command));
@@ -44,7 +44,7 @@ pub(super) fn flush(run: &mut Run<'_>) {
     run.write_keys(10);
 }
 
-pub(super) fn change_option(run: &mut Run<'_>) {
+pub(super) fn change_option(run: &mut Run) {
     for _ in 0..3 {
         let (name, values) = OPTIONS[run.rng.below(OPTIONS.len())];
         run.note(name);
@@ -54,7 +54,7 @@ pub(super) fn change_option(run: &mut Run<'_>) {
 }
 
 /// Turns limits and accounting off, writes, and turns them on with another policy.
-pub(super) fn change_eviction(run: &mut Run<'_>) {
+pub(super) fn change_eviction(run: &mut Run) {
     let policy = memory::draw_policy(&run.deployment, &mut run.rng);
     run.note(format!("{policy:?}"));
     run.deployment.configure(&memory::NO_LIMITS);
@@ -67,13 +67,13 @@ pub(super) fn change_eviction(run: &mut Run<'_>) {
     run.deployment.configure(&memory::limits(&run.deployment, 1));
 }
 
-pub(super) fn replace_library(run: &mut Run<'_>) {
+pub(super) fn replace_library(run: &mut Run) {
     run.load_library();
     run.write_keys(5);
 }
 
 /// Replaces the application's password and the nodes' certificate.
-pub(super) fn rotate_secrets(run: &mut Run<'_>) {
+pub(super) fn rotate_secrets(run: &mut Run) {
     run.application.rotate_password(&run.deployment);
     if run.deployment.has(Tls) {
         let old = run.server(0).info("tls_server_cert_serial");

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use nuthatch_harness::simulation::{self, Link};
 use nuthatch_harness::{Server, eventually};
 
 use super::{Async, Log, Pair, Run, Saves};
@@ -13,7 +14,7 @@ use crate::lifecycle::pick;
 use crate::lifecycle::plan::Feature::Limited;
 use crate::versions::has_latest_version;
 
-impl Run<'_> {
+impl Run {
     fn allow_crash(&mut self, nodes: &[usize]) {
         self.allow(Disruption::Crash);
         let fails_over = matches!(nodes, [node] if self.deployment.primaries().contains(node));
@@ -30,15 +31,34 @@ impl Run<'_> {
 
     /// Stops a process until its shard has gone on without it.
     fn pause_node(&mut self, index: usize) {
-        let count = self.deployment.nodes.len();
         self.note(format!("node {index}, primaries {:?}", self.deployment.primaries()));
         self.allow_crash(&[index]);
         self.server(index).signal("STOP");
+        self.await_departure(index);
+        self.server(index).signal("CONT");
+    }
+
+    /// Cuts a node's links to all other servers until its shard has gone on without it. Its clients stay.
+    fn isolate_node(&mut self, index: usize) {
+        self.note(format!("node {index}, primaries {:?}", self.deployment.primaries()));
+        self.allow_crash(&[index]);
+        let node = self.server(index);
+        let mut links = Vec::new();
+        for other in self.all_servers().chain(self.sidecar.iter().map(|sidecar| &sidecar.server)) {
+            if other.port != node.port {
+                links.extend([node.link_to(other), other.link_to(node)]);
+            }
+        }
+        links.iter().for_each(Link::cut);
+        self.await_departure(index);
+    }
+
+    fn await_departure(&self, index: usize) {
+        let count = self.deployment.nodes.len();
         let observer = self.server((index + 1) % count);
         eventually("it leaves the in-sync set", || {
             observer.run("CLUSTER SHARDS").matches("online").count() < count
         });
-        self.server(index).signal("CONT");
     }
 
     /// Stops nodes, runs `meanwhile` on each, and starts them again.
@@ -76,7 +96,7 @@ impl Run<'_> {
     }
 }
 
-pub(super) fn restart(run: &mut Run<'_>) {
+pub(super) fn restart(run: &mut Run) {
     let nodes = run.one_or_all_nodes();
     let signal = run.choose(&["TERM", "KILL"]);
     let stores_clock = signal == "TERM" && (run.deployment.has(Log) || run.deployment.has(Saves));
@@ -91,7 +111,7 @@ pub(super) fn restart(run: &mut Run<'_>) {
 }
 
 /// Signals each node once the previous one has exited or is waiting, as may happen when a chart is uninstalled.
-pub(super) fn stop_cluster(run: &mut Run<'_>) {
+pub(super) fn stop_cluster(run: &mut Run) {
     let mut nodes = Vec::from_iter(0..run.deployment.nodes.len());
     nodes.sort_by_cached_key(|_| run.rng.next_u64());
     run.note(format!("nodes {nodes:?}, primaries {:?}", run.deployment.primaries()));
@@ -108,7 +128,7 @@ pub(super) fn stop_cluster(run: &mut Run<'_>) {
 }
 
 /// Pauses the primary of the proxy clients, or kills it and restarts it before or after a replica has taken over.
-pub(super) fn lose_primary(run: &mut Run<'_>) {
+pub(super) fn lose_primary(run: &mut Run) {
     let tag = run.load.as_ref().expect("steps run under load").proxied_tag();
     let members = run.deployment.shards[run.deployment.shard_of(tag)].members.clone();
     let primary = members[0];
@@ -133,7 +153,7 @@ pub(super) fn lose_primary(run: &mut Run<'_>) {
 }
 
 /// A rolling restart with this release.
-pub(super) fn upgrade(run: &mut Run<'_>) {
+pub(super) fn upgrade(run: &mut Run) {
     for index in 0..run.deployment.nodes.len() {
         run.restart_nodes(&[index], "TERM", |node| node.is_old = false);
         run.deployment.settle();
@@ -144,7 +164,7 @@ pub(super) fn upgrade(run: &mut Run<'_>) {
 }
 
 /// Another server with its own file names uses the directory of a stopped node.
-pub(super) fn run_neighbour(run: &mut Run<'_>) {
+pub(super) fn run_neighbour(run: &mut Run) {
     let index = run.choose(&Vec::from_iter(0..run.deployment.nodes.len()));
     let appendonly = run.choose(&["yes", "no"]);
     let [rdb, aof] = ["rdb", "aof"].map(|extension| format!("neighbour{}.{extension}", run.steps_taken()));
@@ -160,15 +180,20 @@ pub(super) fn run_neighbour(run: &mut Run<'_>) {
     });
 }
 
-pub(super) fn pause(run: &mut Run<'_>) {
+/// Pauses a node. A simulation may cut its links instead.
+pub(super) fn pause(run: &mut Run) {
     let index = run.rng.below(run.deployment.nodes.len());
     let dropped = run.server(index).number("pubsub_cluster_dropped");
-    run.pause_node(index);
+    if simulation::is_active() && run.choose(&["pause", "partition"]) == "partition" {
+        run.isolate_node(index);
+    } else {
+        run.pause_node(index);
+    }
     run.allow_missed_messages(index, dropped);
 }
 
 /// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay, which outlasts `search-timeout`.
-pub(super) fn pause_sidecar(run: &mut Run<'_>) {
+pub(super) fn pause_sidecar(run: &mut Run) {
     let Some(sidecar) = &run.sidecar else { return run.note("the cluster is too old for one") };
     run.allowance.disconnects_subscribers = true;
     run.allowance.errors.push("ERR Timeout limit was reached");
@@ -181,7 +206,7 @@ pub(super) fn pause_sidecar(run: &mut Run<'_>) {
     sidecar.server.signal("CONT");
 }
 
-pub(super) fn step_clock(run: &mut Run<'_>) {
+pub(super) fn step_clock(run: &mut Run) {
     let seconds = run.choose(&CLOCK_ERRORS);
     for index in run.one_or_all_nodes() {
         run.deployment.nodes[index].machine.set_clock_error(seconds);
@@ -189,7 +214,7 @@ pub(super) fn step_clock(run: &mut Run<'_>) {
 }
 
 /// A write to a full disk is acknowledged only without an append log, and the failed save leaves the old files whole.
-pub(super) fn fill_disk(run: &mut Run<'_>) {
+pub(super) fn fill_disk(run: &mut Run) {
     let key = Key { tag: run.choose(&TAGS), kind: Type::String };
     let crashes = !run.deployment.is_cluster() && run.choose(&["crash", "recover"]) == "crash";
     let shard = run.deployment.shard_of(key.tag);
@@ -225,13 +250,13 @@ pub(super) fn fill_disk(run: &mut Run<'_>) {
     }
 }
 
-pub(super) fn break_link(run: &mut Run<'_>) {
+pub(super) fn break_link(run: &mut Run) {
     assert_eq!(run.deployment.primary(0).server.run("CLIENT KILL TYPE replica"), "1");
     run.write_keys(10);
 }
 
 /// With so small a backlog, a short interruption needs a full resync. A cluster's replica is slow at it, so writers may wait.
-pub(super) fn shrink_backlog(run: &mut Run<'_>) {
+pub(super) fn shrink_backlog(run: &mut Run) {
     run.deployment.configure(&[("repl-backlog-size", "16kb")]);
     if run.deployment.has(Pair) {
         break_link(run);

@@ -21,14 +21,14 @@ pub(crate) struct Backup {
     clock_errors: BTreeMap<char, i64>,
 }
 
-impl Run<'_> {
+impl Run {
     pub(super) fn save(&mut self, nodes: Vec<usize>, command: &str) {
         nodes.iter().for_each(|&index| drop(self.server(index).run_after(&BUSY, command)));
         self.note_saved(nodes);
     }
 }
 
-pub(super) fn change_persistence(run: &mut Run<'_>) {
+pub(super) fn change_persistence(run: &mut Run) {
     let persistence = draw_persistence(run.deployment.is_cluster(), &mut run.rng);
     run.note(format!("{persistence:?}"));
     run.deployment.features.retain(|feature| !matches!(feature, Log | Saves));
@@ -36,14 +36,14 @@ pub(super) fn change_persistence(run: &mut Run<'_>) {
     run.deployment.configure(&run.deployment.persistence());
 }
 
-pub(super) fn save(run: &mut Run<'_>) {
+pub(super) fn save(run: &mut Run) {
     let nodes = run.one_or_all_nodes();
     let command = run.choose(&["SAVE", "BGSAVE"]);
     run.save(nodes, command);
     run.write_keys(5);
 }
 
-pub(super) fn reach_save_point(run: &mut Run<'_>) {
+pub(super) fn reach_save_point(run: &mut Run) {
     run.write_keys(10);
     run.deployment.servers().for_each(|server| server.ok("CONFIG RESETSTAT"));
     let counts = Vec::from_iter(run.deployment.servers().map(|server| server.number("rdb_saves")));
@@ -58,14 +58,14 @@ pub(super) fn reach_save_point(run: &mut Run<'_>) {
     run.note_saved(run.deployment.primaries());
 }
 
-pub(super) fn rewrite(run: &mut Run<'_>) {
+pub(super) fn rewrite(run: &mut Run) {
     for index in run.one_or_all_nodes() {
         run.server(index).run_after(&BUSY, "BGREWRITEAOF");
     }
     run.write_keys(5);
 }
 
-pub(in crate::lifecycle) fn back_up(run: &mut Run<'_>) {
+pub(in crate::lifecycle) fn back_up(run: &mut Run) {
     let directory = TempDir::new().expect("the temporary directory is writable");
     let address = run.deployment.primary(0).server.address();
     run.deployment.tool(&format!("backup {address} {}", directory.path().display()));
@@ -73,7 +73,7 @@ pub(in crate::lifecycle) fn back_up(run: &mut Run<'_>) {
     run.backup = Some(Backup { directory, data: run.data(), library: run.library, clock_errors });
 }
 
-pub(super) fn restore(run: &mut Run<'_>) {
+pub(super) fn restore(run: &mut Run) {
     let Backup { directory, data, library, clock_errors } =
         run.backup.as_ref().expect("a run begins with one");
     let mut data = data.clone();

@@ -6,7 +6,7 @@ use super::Run;
 use crate::lifecycle::model::Observation;
 
 /// The first answer of each replica must have the latest writes.
-pub(super) fn read_after_token(run: &mut Run<'_>) {
+pub(super) fn read_after_token(run: &mut Run) {
     run.write_keys(5);
     for (number, shard) in run.deployment.shards.iter().enumerate() {
         let token = run.deployment.primary(number).server.run("CLIENT POSITION");
@@ -28,7 +28,7 @@ pub(super) fn read_after_token(run: &mut Run<'_>) {
 }
 
 /// A second user makes the IO threads schedule, during this step and the next ones.
-pub(super) fn share_cpu(run: &mut Run<'_>) {
+pub(super) fn share_cpu(run: &mut Run) {
     let weights = run.choose(&["* 1", "neighbour 100"]);
     run.deployment.configure(&[("user-cpu-weight", weights)]);
     for server in run.deployment.servers() {

@@ -8,7 +8,7 @@ use crate::lifecycle::load::Disruption;
 use crate::lifecycle::memory;
 use crate::lifecycle::standby::tool;
 
-impl Run<'_> {
+impl Run {
     /// A node of the active cluster, and the standby.
     fn sides(&self) -> [&Node; 2] {
         [self.deployment.primary(0), &self.standby.as_ref().expect("the run has a standby").node]
@@ -37,7 +37,7 @@ impl Run<'_> {
     }
 }
 
-pub(super) fn switch_over(run: &mut Run<'_>) {
+pub(super) fn switch_over(run: &mut Run) {
     run.visit_standby(|run| {
         tool(&run.deployment, "switchover", &run.sides()[1..]);
         run.await_jobs();
@@ -45,7 +45,7 @@ pub(super) fn switch_over(run: &mut Run<'_>) {
 }
 
 /// A forced promotion, and the failback.
-pub(super) fn promote_standby(run: &mut Run<'_>) {
+pub(super) fn promote_standby(run: &mut Run) {
     run.allowance.loses_writes = true;
     run.allowance.errors.push("LOADING");
     run.visit_standby(|run| {
@@ -56,7 +56,7 @@ pub(super) fn promote_standby(run: &mut Run<'_>) {
     });
 }
 
-pub(super) fn fill_standby(run: &mut Run<'_>) {
+pub(super) fn fill_standby(run: &mut Run) {
     let server = &run.standby().node.server;
     server.ok(&format!("CONFIG SET maxmemory {}", memory::counted(server) / 2));
     eventually("the standby pauses slots", || {

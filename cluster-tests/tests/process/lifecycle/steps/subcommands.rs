@@ -36,7 +36,7 @@ impl Running {
     }
 }
 
-impl Run<'_> {
+impl Run {
     /// Picks two members of a shard, and a manner.
     fn begin(&mut self) -> (usize, usize, Manner) {
         let shard = self.rng.below(self.deployment.shards.len());
@@ -77,13 +77,13 @@ impl Run<'_> {
     }
 }
 
-pub(super) fn promote(run: &mut Run<'_>) {
+pub(super) fn promote(run: &mut Run) {
     let (node, other, manner) = run.begin();
     let is_primary = || run.server(node).info("role") == "master";
     run.perform(manner, other, &["failover", &run.server(node).id(), "--promote"], is_primary, is_primary);
 }
 
-pub(super) fn drain(run: &mut Run<'_>) {
+pub(super) fn drain(run: &mut Run) {
     let (node, other, manner) = run.begin();
     let (id, weight) = (run.server(node).id(), pick(&mut run.rng, &["50", "200"]));
     let server = run.server(node);
@@ -97,7 +97,7 @@ pub(super) fn drain(run: &mut Run<'_>) {
 }
 
 /// Of the drains of all copies at once, at least one is refused, and changes nothing.
-pub(super) fn drain_all(run: &mut Run<'_>) {
+pub(super) fn drain_all(run: &mut Run) {
     let shard = run.rng.below(run.deployment.shards.len());
     let members = run.deployment.shards[shard].members.clone();
     run.note(format!("{members:?}"));
@@ -115,7 +115,7 @@ pub(super) fn drain_all(run: &mut Run<'_>) {
     }
 }
 
-pub(super) fn remove(run: &mut Run<'_>) {
+pub(super) fn remove(run: &mut Run) {
     let (node, other, manner) = run.begin();
     run.allow(Disruption::Shutdown);
     let (server, survivor, count) = (run.server(node), run.server(other), run.deployment.nodes.len());
@@ -139,7 +139,7 @@ pub(super) fn remove(run: &mut Run<'_>) {
     run.save(vec![node], "SAVE");
 }
 
-pub(super) fn rebalance(run: &mut Run<'_>) {
+pub(super) fn rebalance(run: &mut Run) {
     let (node, _, manner) = run.begin();
     let tag = run.choose(&TAGS);
     let from = run.deployment.shard_of(tag);

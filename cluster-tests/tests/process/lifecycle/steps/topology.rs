@@ -7,7 +7,7 @@ use crate::lifecycle::deployment::{CLOCK_ERRORS, Node, slot_of};
 use crate::lifecycle::load::Disruption;
 use crate::lifecycle::model::TAGS;
 
-impl Run<'_> {
+impl Run {
     /// A shard has stored its keys before it takes a slot.
     pub(super) fn note_arrival(&mut self, tag: char) {
         self.deployment.settle();
@@ -52,7 +52,7 @@ impl Run<'_> {
     }
 }
 
-pub(super) fn fail_over(run: &mut Run<'_>) {
+pub(super) fn fail_over(run: &mut Run) {
     let shard = run.rng.below(run.deployment.shards.len());
     let [old, .., new] = run.deployment.shards[shard].members[..] else { panic!("there is no replica") };
     run.note(format!("from {old} to {new}"));
@@ -69,7 +69,7 @@ pub(super) fn fail_over(run: &mut Run<'_>) {
     }
 }
 
-pub(super) fn migrate(run: &mut Run<'_>) {
+pub(super) fn migrate(run: &mut Run) {
     let tag = run.choose(&TAGS);
     let target = run.deployment.primaries()[1 - run.deployment.shard_of(tag)];
     run.allow(Disruption::Handover);
@@ -78,7 +78,7 @@ pub(super) fn migrate(run: &mut Run<'_>) {
 }
 
 /// Adds a shard, lets it serve a slot, and removes it again.
-pub(super) fn add_shard(run: &mut Run<'_>) {
+pub(super) fn add_shard(run: &mut Run) {
     let tag = run.choose(&TAGS);
     let new = run.add_node(0);
     run.allow(Disruption::Shutdown);
@@ -90,7 +90,7 @@ pub(super) fn add_shard(run: &mut Run<'_>) {
 }
 
 /// Puts servers with new addresses and no files in the place of nodes.
-pub(super) fn replace_nodes(run: &mut Run<'_>) {
+pub(super) fn replace_nodes(run: &mut Run) {
     run.allow(Disruption::Shutdown);
     // Former members keep running, blank.
     let mut removed = Vec::new();
