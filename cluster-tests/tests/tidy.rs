@@ -60,6 +60,44 @@ fn process_tests_drop_no_reply() {
     }
 }
 
+/// These test what only real time has: CPU time, parallel threads, resource limits, forks and the kernel's memory.
+const REAL_TIME_MODULES: [&str; 9] = [
+    "balancing",
+    "cpu_weights",
+    "dev",
+    "full_cache",
+    "large_requests",
+    "service",
+    "slow_commands",
+    "slow_snapshots",
+    "stalls",
+];
+
+/// A test that needs another program is exempt, because the scheduler runs only ours.
+#[test]
+fn process_tests_are_simulated_or_say_why_not() {
+    for source in sources() {
+        let Some(path) = source.path.strip_prefix("cluster-tests/tests/process/") else { continue };
+        if path.split(['/', '.']).next().is_some_and(|module| REAL_TIME_MODULES.contains(&module)) {
+            continue;
+        }
+        for test in source.text.split("\n#[test]").chain(source.text.split("\n#[tokio::test")) {
+            let is_test = test.starts_with(['\n', ']', '(']);
+            let Some((head, body)) = test.split_once("{\n").filter(|_| is_test) else { continue };
+            let first = body
+                .lines()
+                .map(str::trim)
+                .find(|line| !line.starts_with("//") || line.starts_with("// Real time: "));
+            let is_explained =
+                first.is_some_and(|line| line.starts_with("simulate!") || line.starts_with("//"));
+            assert!(
+                is_explained || head.contains("#[ignore"),
+                "{path}: begin with `simulate!();` or with a comment `// Real time: REASON`:{head}"
+            );
+        }
+    }
+}
+
 #[test]
 fn generated_documents_are_fresh() {
     let path = source::root().join("docs/reference/COMMANDS.md");

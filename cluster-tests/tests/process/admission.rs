@@ -10,6 +10,7 @@ fn try_meet(node: &Server, member: &Server) -> String {
 
 #[test]
 fn joining_needs_the_password() {
+    simulate!();
     let (member, stranger) = (Server::start(SERVER, &["--requirepass", "pw"]), Server::start(SERVER, &[]));
     assert!(try_meet(&stranger, &member).contains("joining needs a password"));
     stranger.ok("CONFIG SET masterauth wrong");
@@ -24,6 +25,7 @@ fn joining_needs_the_password() {
 
 #[test]
 fn a_refused_peer_is_audited() {
+    simulate!();
     let file = tempfile::NamedTempFile::new().unwrap();
     let member =
         Server::start(SERVER, &["--requirepass", "pw", "--audit-logfile", file.path().to_str().unwrap()]);
@@ -35,6 +37,7 @@ fn a_refused_peer_is_audited() {
 
 #[test]
 fn a_node_with_the_password_joins_and_leaves_without_a_warning() {
+    simulate!();
     let nodes: [Server; 2] = blank(&["--requirepass", "pw"]);
     let meet = format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port);
     for _ in 0..3 {
@@ -47,6 +50,7 @@ fn a_node_with_the_password_joins_and_leaves_without_a_warning() {
 
 #[test]
 fn with_users_joining_needs_one_that_may_run_meet() {
+    simulate!();
     let [member, joiner] = blank(&[]);
     member.ok("ACL SETUSER app on >pw ~* +@all -@admin");
     member.ok("ACL SETUSER node on >pw +cluster|meet");
@@ -60,6 +64,7 @@ fn with_users_joining_needs_one_that_may_run_meet() {
 
 #[test]
 fn members_stay_together_while_their_passwords_differ() {
+    simulate!();
     let [primary, mut replica] = shard(&[]);
     primary.ok("CONFIG SET requirepass old");
     replica.set_options(&["--requirepass", "new"]);
@@ -70,6 +75,7 @@ fn members_stay_together_while_their_passwords_differ() {
 
 #[test]
 fn version_1_only_warns() {
+    simulate!();
     let member = Server::start(SERVER, &["--requirepass", "pw", "--cluster-max-version", "1"]);
     let early = Server::start(SERVER, &[]);
     early.meet(&member);
@@ -81,6 +87,7 @@ fn version_1_only_warns() {
 
 #[test]
 fn a_secret_is_introduced_and_replaced_node_by_node() {
+    simulate!();
     let nodes: [Server; 2] = shard(&[]);
     for secret in ["first", "second"] {
         for (option, alternate) in [(None, secret), (Some(secret), "")] {

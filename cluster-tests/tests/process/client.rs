@@ -28,7 +28,11 @@ macro_rules! against {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         $(#[$meta])?
         async fn $name() {
-            let deployment = crate::client::Deployment::start(crate::client::Kind::$kind);
+            let kind = crate::client::Kind::$kind;
+            if kind != crate::client::Kind::Valkey {
+                simulate!();
+            }
+            let deployment = crate::client::Deployment::start(kind);
             let test = tokio::time::timeout(3 * nuthatch_harness::TIMEOUT, Box::pin(super::$test(deployment)));
             test.await.expect("the test ends").expect("every call succeeds");
         }

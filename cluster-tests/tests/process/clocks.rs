@@ -52,6 +52,7 @@ fn correct(machine: &mut Machine, server: &Server) {
 
 #[test]
 fn a_correction_keeps_ttls_and_moves_absolute_times() {
+    simulate!();
     for error in [-TWO_HOURS, TWO_HOURS] {
         let mut machine = Machine::new(error);
         let server = machine.start(Kind::Standalone, SERVER, &[]);
@@ -81,6 +82,7 @@ fn a_correction_keeps_ttls_and_moves_absolute_times() {
 
 #[test]
 fn a_forward_jump_can_count_as_a_pause_of_the_machine() {
+    simulate!();
     let mut machine = Machine::new(-TWO_HOURS);
     let primary = machine.start(Kind::Standalone, SERVER, &["--clock-forward-jump", "elapsed"]);
     let replica = Server::standalone(SERVER, &[]);
@@ -102,6 +104,7 @@ fn a_forward_jump_can_count_as_a_pause_of_the_machine() {
 
 #[test]
 fn a_correction_reaches_the_disk_and_survives_a_crash_of_the_machine() {
+    simulate!();
     for (options, file) in
         [(["--appendonly", "yes"], "appendonlydir/nuthatch-1.clock"), (["--save", "3600 1"], "dump.rdb")]
     {
@@ -140,6 +143,7 @@ fn a_correction_reaches_the_disk_and_survives_a_crash_of_the_machine() {
 
 #[test]
 fn a_chain_of_replicas_follows_the_primarys_clock_without_a_resync() {
+    simulate!();
     let mut machines = [-TWO_HOURS, TWO_HOURS, 0].map(Machine::new);
     let [primary, middle, last] =
         machines.each_ref().map(|machine| machine.start(Kind::Standalone, SERVER, &[]));
@@ -169,6 +173,7 @@ fn a_chain_of_replicas_follows_the_primarys_clock_without_a_resync() {
 
 #[test]
 fn a_replica_that_missed_a_correction_does_not_return_to_its_time() {
+    simulate!();
     let mut machine = Machine::new(-TWO_HOURS);
     let primary = machine.start(Kind::Standalone, SERVER, &["--repl-ping-replica-period", "3600"]);
     let port = primary.port.to_string();
@@ -185,6 +190,7 @@ fn a_replica_that_missed_a_correction_does_not_return_to_its_time() {
 
 #[test]
 fn a_node_that_took_an_earlier_clock_still_frees_expired_keys() {
+    simulate!();
     let (machine, primary) = (Machine::new(TWO_HOURS), Server::standalone(SERVER, &[]));
     let server = machine.start(Kind::Standalone, SERVER, &[]);
     server.ok("SET key 1 EX 3600");
@@ -196,6 +202,7 @@ fn a_node_that_took_an_earlier_clock_still_frees_expired_keys() {
 
 #[test]
 fn migrations_and_failovers_keep_ttls_between_different_clocks() {
+    simulate!();
     let machines = [-TWO_HOURS, TWO_HOURS, 0].map(Machine::new);
     let [source, target, replica] =
         join(machines.each_ref().map(|machine| machine.start(Kind::Node, SERVER, &[])));

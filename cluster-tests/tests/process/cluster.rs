@@ -34,6 +34,7 @@ fn cluster_of_three() -> [Server; 3] {
 
 #[test]
 fn nodes_find_each_other_by_join() {
+    simulate!();
     let seed = Server::start(SERVER, &[]);
     let seeds = format!("127.0.0.1:{}", seed.port);
     let [second, third] = blank(&["--join", &seeds]);
@@ -46,6 +47,7 @@ fn nodes_find_each_other_by_join() {
 
 #[test]
 fn all_nodes_may_be_given_the_same_seed() {
+    simulate!();
     let first = Server::start_at(SERVER, |port| vec!["--join".to_owned(), format!("127.0.0.1:{port}")]);
     let seed = format!("127.0.0.1:{}", first.port);
     let [second, third] = blank(&["--join", &seed]);
@@ -54,6 +56,7 @@ fn all_nodes_may_be_given_the_same_seed() {
 
 #[test]
 fn each_node_survives_a_kill_with_its_id_and_the_others_go_on() {
+    simulate!();
     let mut nodes = cluster_of_three();
     let before = agreement(&nodes, 3);
     // A key in each third: slots 12182, 5061 and 866.
@@ -76,6 +79,7 @@ fn each_node_survives_a_kill_with_its_id_and_the_others_go_on() {
 
 #[test]
 fn all_nodes_come_back_after_all_were_killed() {
+    simulate!();
     let mut nodes = cluster_of_three();
     let before = agreement(&nodes, 3);
     nodes.iter_mut().for_each(Server::kill);
@@ -86,6 +90,7 @@ fn all_nodes_come_back_after_all_were_killed() {
 
 #[test]
 fn a_slot_is_given_away_only_when_it_is_empty() {
+    simulate!();
     let nodes = cluster_of_three();
     // Node 0 has slot 866, that of `hello`.
     let to = nodes[1].id();
@@ -107,6 +112,7 @@ fn a_slot_is_given_away_only_when_it_is_empty() {
 
 #[test]
 fn a_client_that_waits_is_sent_after_its_slot() {
+    simulate!();
     let nodes = cluster_of_three();
     let to = nodes[1].id();
     std::thread::scope(|threads| {
@@ -121,6 +127,7 @@ fn a_client_that_waits_is_sent_after_its_slot() {
 
 #[test]
 fn a_client_that_waits_hears_that_the_cluster_is_down() {
+    simulate!();
     let [node] = join(blank(&[]));
     // Slot 866 is that of `hello`. Without full coverage only its own clients hear of its loss.
     for (lost, coverage, expected) in [
@@ -142,6 +149,7 @@ fn a_client_that_waits_hears_that_the_cluster_is_down() {
 
 #[test]
 fn a_subscriber_hears_where_a_key_is_before_it_hears_that_it_may_not_ask() {
+    simulate!();
     let nodes = cluster_of_three();
     // Node 0 has slot 866, that of `hello`; node 2 has 12182, that of `foo`.
     let moved = format!("-MOVED 12182 127.0.0.1:{}", nodes[2].port);
@@ -154,6 +162,7 @@ fn a_subscriber_hears_where_a_key_is_before_it_hears_that_it_may_not_ask() {
 
 #[test]
 fn a_transaction_hears_at_once_of_a_channel_of_a_shard_that_is_elsewhere() {
+    simulate!();
     let nodes = cluster_of_three();
     // Node 0 has slot 866, that of `hello`; node 2 has 12182, that of `foo`.
     let moved = format!("-MOVED 12182 127.0.0.1:{}", nodes[2].port);
@@ -178,6 +187,7 @@ fn a_transaction_hears_at_once_of_a_channel_of_a_shard_that_is_elsewhere() {
 
 #[test]
 fn channels_of_shards_are_served_while_the_cluster_is_down_if_they_may_be() {
+    simulate!();
     let node = Server::start(SERVER, &[]);
     node.ok("CLUSTER ADDSLOTSRANGE 0 1000");
     node.await_reply("SPUBLISH hello x", "0");
@@ -191,6 +201,7 @@ fn channels_of_shards_are_served_while_the_cluster_is_down_if_they_may_be() {
 
 #[test]
 fn a_cluster_comes_back_under_other_ports() {
+    simulate!();
     let mut nodes = cluster_of_three();
     let slots = |node: &Server| {
         let mut slots: Vec<_> = node
@@ -219,6 +230,7 @@ fn a_cluster_comes_back_under_other_ports() {
 
 #[test]
 fn a_node_says_where_it_is_reached_while_it_runs() {
+    simulate!();
     let nodes = cluster_of_three();
     let id = nodes[0].id();
     let line = |node: &Server| {
@@ -238,6 +250,7 @@ fn a_node_says_where_it_is_reached_while_it_runs() {
 
 #[test]
 fn two_processes_do_not_share_a_directory() {
+    simulate!();
     let node = Server::start(SERVER, &[]);
     let (status, said) = node.start_another_here();
     assert_eq!(status.code(), Some(1), "{said}");
@@ -248,6 +261,7 @@ fn two_processes_do_not_share_a_directory() {
 /// At such bits the library that reads the file panics, and any other panic ends the process there and then.
 #[test]
 fn a_node_with_a_damaged_metadata_file_says_so_and_begins_blank() {
+    simulate!();
     let mut node = Server::start(SERVER, &[]);
     let id = node.id();
     node.stop();
@@ -265,6 +279,7 @@ fn a_node_with_a_damaged_metadata_file_says_so_and_begins_blank() {
 
 #[test]
 fn a_node_with_another_secret_stays_outside() {
+    simulate!();
     let member = Server::start(SERVER, &["--cluster-secret", "swordfish"]);
     let stranger = Server::start(SERVER, &["--cluster-secret", "sword"]);
     for (here, there) in [(&member, &stranger), (&stranger, &member)] {
@@ -278,6 +293,7 @@ fn a_node_with_another_secret_stays_outside() {
 
 #[test]
 fn a_node_leaves_and_begins_anew() {
+    simulate!();
     let nodes = cluster_of_three();
     let leaver = Server::start(SERVER, &[]);
     leaver.meet(&nodes[1]);
@@ -296,6 +312,7 @@ fn a_node_leaves_and_begins_anew() {
 
 #[test]
 fn a_node_saves_when_it_is_asked_to_and_comes_back_with_its_data() {
+    simulate!();
     let [mut node] = join(blank(&["--cluster-restart-empty", "yes"]));
     node.await_reply("SET a 1", "OK");
     node.save();
@@ -308,6 +325,7 @@ fn a_node_saves_when_it_is_asked_to_and_comes_back_with_its_data() {
 /// As when the terminal closes that it was started from.
 #[test]
 fn memory_that_holds_no_data_is_told_apart() {
+    simulate!();
     // In a process of its own: nothing else is allocated or freed meanwhile.
     let node = Server::standalone(SERVER, &[]);
     node.ok(&format!("SET k {}", "x".repeat(10_000_000)));
@@ -324,6 +342,7 @@ fn memory_that_holds_no_data_is_told_apart() {
 
 #[test]
 fn a_node_outlives_a_hangup() {
+    simulate!();
     let node = Server::standalone(SERVER, &[]);
     node.ok("SET a 1");
     node.signal("HUP");
@@ -337,6 +356,7 @@ fn all_and_nothing() -> [Server; 2] {
 
 #[test]
 fn a_node_that_is_emptied_gives_up_its_migrations() {
+    simulate!();
     const KEYS: usize = 40;
     let nodes = all_and_nothing();
     let (to, slot) = (nodes[1].id(), nodes[0].run("CLUSTER KEYSLOT a"));
@@ -366,6 +386,7 @@ fn a_node_that_is_emptied_gives_up_its_migrations() {
 /// FLUSHALL waits until it is decided whose they are, as does a script that names such a command. A running script cannot.
 #[test]
 fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
+    // Real time: the failpoint stops its server with a system call that bypasses the scheduler.
     let mut nodes = cluster_of_three();
     let directory = TempDir::with_prefix("nuthatch-order-").expect("the temporary directory is writable");
     let order = directory.path().join("order");
@@ -405,6 +426,7 @@ fn a_script_does_not_leave_out_slots_that_are_about_to_move() {
 /// The former owner keeps its copy for a while after a slot has moved.
 #[test]
 fn deleted_keys_do_not_come_back_with_their_slot() {
+    simulate!();
     let nodes = all_and_nothing();
     let ids = [0, 1].map(|place: usize| nodes[place].id());
     let keys = ["a", "b"];
@@ -431,6 +453,7 @@ fn deleted_keys_do_not_come_back_with_their_slot() {
 
 #[test]
 fn what_came_during_a_save_is_saved_at_the_end() {
+    simulate!();
     let mut node = Server::standalone(SERVER, &["--save", "3600 1"]);
     // Few keys with much in them are made in no time, and take long to save.
     node.ok("DEBUG POPULATE 2000 key 50000");

@@ -18,6 +18,7 @@ fn restart(node: &mut Server, options: &[&str]) {
 
 #[test]
 fn an_edit_is_named_until_all_nodes_have_it_and_config_set_outlasts_a_restart() {
+    simulate!();
     let first = ["--cluster-min-insync", "2", "--cluster-failover-timeout", "600"];
     let mut nodes = join(blank::<2>(&first));
     eventually("the first values are stored", || value(&nodes[0], "cluster-failover-timeout") == "600");
@@ -43,6 +44,7 @@ fn an_edit_is_named_until_all_nodes_have_it_and_config_set_outlasts_a_restart() 
 
 #[test]
 fn a_long_failover_timeout_tolerates_pauses_and_can_be_lowered() {
+    simulate!();
     let mut nodes = shard::<3>(&["--cluster-failover-timeout", "30000"]);
     eventually("the timeout applies", || {
         nodes.iter().all(|node| value(node, "cluster-failover-timeout") == "30000")

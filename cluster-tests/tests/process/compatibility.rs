@@ -23,6 +23,7 @@ fn become_positive(server: &Server, fields: &str) {
 
 #[test]
 fn the_reported_version_follows_the_option() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&["HSETEX h EX 1000 FIELDS 2 f 1 g 2", "SET k 1"]);
     assert_eq!(server.info("redis_version"), "7.4.0");
@@ -38,6 +39,7 @@ fn the_reported_version_follows_the_option() {
 
 #[test]
 fn client_list_counts_bytes_and_finished_commands() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     client.check("SET a 1\r\nGET a\r\n", "+OK\r\n$1\r\n1\r\n");
@@ -47,6 +49,7 @@ fn client_list_counts_bytes_and_finished_commands() {
 
 #[test]
 fn repeated_client_filters_work_as_in_valkey() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut clients = [server.connect(), server.connect()];
     let [first, second] = [0, 1].map(|index| {
@@ -60,12 +63,14 @@ fn repeated_client_filters_work_as_in_valkey() {
 
 #[test]
 fn a_script_may_ask_how_much_is_synced() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     assert_eq!(server.run("EVAL return(#redis.call('WAITAOF',0,1,0)) 0"), "2");
 }
 
 #[test]
 fn hash_fields_are_named_on_four_channels() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--notify-keyspace-events", "hSTIV"]);
     let mut listener = server.connect();
     listener.run("PSUBSCRIBE *");
@@ -83,6 +88,7 @@ fn hash_fields_are_named_on_four_channels() {
 
 #[test]
 fn info_counts_clients_by_what_they_do() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let counts = || {
         [
@@ -107,6 +113,7 @@ fn info_counts_clients_by_what_they_do() {
 
 #[test]
 fn info_counts_expiry_snapshots_and_replication() {
+    // Real time: some fields count CPU time.
     let primary = Server::standalone(SERVER, &["--slowlog-log-slower-than", "0", "--appendonly", "yes"]);
     let replica = Server::standalone(SERVER, &["--replica-read-only", "no"]);
     replica.follow(&primary);
@@ -133,6 +140,7 @@ fn info_counts_expiry_snapshots_and_replication() {
 
 #[test]
 fn a_cluster_counts_its_traffic_and_takes_the_options_of_valkey() {
+    simulate!();
     let [mut primary, replica, other] = shard(&[]);
     primary.await_reply("SET b 1", "OK");
     primary.ok(&format!("CLUSTER SETSLOT 3300 MIGRATING {} TIMEOUT 5000", other.id()));
@@ -151,6 +159,7 @@ fn a_cluster_counts_its_traffic_and_takes_the_options_of_valkey() {
 
 #[test]
 fn a_cancelled_save_writes_no_file_and_is_no_failure() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     // The snapshot cannot begin before the transaction ends.
     server.run_all(&["MULTI", "SET k 1", "BGSAVE", "BGSAVE CANCEL", "EXEC"]);
@@ -163,6 +172,7 @@ fn a_cancelled_save_writes_no_file_and_is_no_failure() {
 
 #[test]
 fn blocked_consumers_claim_an_entry_each_time_it_becomes_idle() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&["XADD s 1 f v", "XGROUP CREATE s block 0", "XREADGROUP GROUP block a STREAMS s >"]);
     let read = |options| send(&server, &format!("XREADGROUP GROUP block b {options} STREAMS s >"));
@@ -175,6 +185,7 @@ fn blocked_consumers_claim_an_entry_each_time_it_becomes_idle() {
 
 #[test]
 fn key_sizes_are_counted_at_once_or_in_the_background() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&["SET a ''", "SETRANGE b 5000 x", "SELECT 2", "RPUSH l a b c"]);
     let has = |text| server.run("INFO keysizes").contains(text);
@@ -186,6 +197,7 @@ fn key_sizes_are_counted_at_once_or_in_the_background() {
 
 #[test]
 fn overdue_keys_and_large_replies_are_counted() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET a 1 PX 1", "HSETEX h PX 1 FIELDS 1 f 1"]);
     server.connect().run_words(&["ECHO", &"x".repeat(4_000_000)]);
@@ -197,6 +209,7 @@ fn overdue_keys_and_large_replies_are_counted() {
 
 #[test]
 fn a_replica_of_no_one_is_an_empty_primary() {
+    simulate!();
     let [primary, mut replica] = shard(&["--appendonly", "yes"]);
     primary.ok("MSET key 1 {key}old 1");
     replica.await_reply("DBSIZE", "2");

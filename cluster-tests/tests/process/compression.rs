@@ -64,6 +64,7 @@ fn check(server: &Server, digest: &str) {
 
 #[test]
 fn twice_the_limit_survives_restarts_a_resync_and_a_restore() {
+    simulate!();
     let mut primary = Server::standalone(SERVER, &OPTIONS);
     let digest = fill(&primary);
     primary.ok("SAVE");
@@ -90,7 +91,8 @@ fn twice_the_limit_survives_restarts_a_resync_and_a_restore() {
 
 #[test]
 fn twice_the_limit_survives_a_resync_a_failover_a_migration_and_a_standby() {
-    let options = [&OPTIONS[..], &["--cluster-failover-timeout", "5000"]].concat();
+    simulate!();
+    let options = OPTIONS;
     let cluster = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 0 }, &options);
     let [primary] = cluster.into_array();
     let digest = fill(&primary);
@@ -115,6 +117,7 @@ fn twice_the_limit_survives_a_resync_a_failover_a_migration_and_a_standby() {
 
 #[test]
 fn turning_it_on_editing_and_turning_it_off_evict_nothing() {
+    simulate!();
     let server = Server::standalone(SERVER, &OPTIONS);
     server.ok("CONFIG SET value-compression no maxmemory 0");
     let digest = fill(&server);
@@ -132,6 +135,7 @@ fn turning_it_on_editing_and_turning_it_off_evict_nothing() {
 
 #[test]
 fn a_database_compresses_before_it_evicts_at_its_own_limit() {
+    simulate!();
     let server = Server::standalone(SERVER, &OPTIONS);
     server.run_all(&["CONFIG SET maxmemory 0"]);
     server
@@ -146,6 +150,7 @@ fn a_database_compresses_before_it_evicts_at_its_own_limit() {
 
 #[test]
 fn a_database_compresses_before_the_reservations_of_others_refuse_its_writes() {
+    simulate!();
     let server = Server::standalone(
         SERVER,
         &[&OPTIONS[..], &["--maxmemory", "64mb", "--database-reserved-memory", "1 48mb"]].concat(),
@@ -160,6 +165,7 @@ fn a_database_compresses_before_the_reservations_of_others_refuse_its_writes() {
 
 #[test]
 fn a_restart_that_needs_the_slower_level_evicts_nothing_beside_a_writer() {
+    simulate!();
     let source = Server::standalone(SERVER, &OPTIONS);
     source.ok("CONFIG SET maxmemory 0");
     // Short words, of which the slower level matches many more.
@@ -191,6 +197,7 @@ fn a_restart_that_needs_the_slower_level_evicts_nothing_beside_a_writer() {
 
 #[test]
 fn a_full_node_saves_and_migrates_long_values_without_evicting() {
+    simulate!();
     let [source] = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 0 }, &OPTIONS).into_array();
     let cluster = Cluster::new(vec![source, Server::start(SERVER, &OPTIONS)]);
     cluster[1].meet(&cluster[0]);
@@ -206,6 +213,7 @@ fn a_full_node_saves_and_migrates_long_values_without_evicting() {
 
 #[test]
 fn a_tracking_client_reads_from_a_node_over_its_limit() {
+    simulate!();
     let server = Server::standalone(SERVER, &OPTIONS);
     server.run_all(&["SET key 1", "CONFIG SET maxmemory-policy volatile-lru maxmemory 1"]);
     server.connect().talk(&[("CLIENT TRACKING ON", "+OK"), ("STRLEN key", ":1")]);

@@ -38,6 +38,7 @@ fn flood(client: &Connection, request: &str) {
 
 #[test]
 fn a_pipeline_is_read_while_its_replies_wait() {
+    simulate!();
     let (server, (request, reply)) = (cache(&[]), echo());
     let mut client = server.connect();
     client.send(request.repeat(1000));
@@ -50,6 +51,7 @@ fn a_pipeline_is_read_while_its_replies_wait() {
 
 #[test]
 fn a_pipeline_is_read_while_a_command_waits() {
+    simulate!();
     let (server, (request, reply)) = (Server::standalone(SERVER, &[]), echo());
     let mut client = server.connect();
     let unblock = format!("CLIENT UNBLOCK {}", &client.say("CLIENT ID")[1..]);
@@ -67,6 +69,7 @@ fn a_pipeline_is_read_while_a_command_waits() {
 
 #[test]
 fn the_query_buffer_limit_disconnects_logs_and_counts() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--client-query-buffer-limit", "2mb"]);
     for (count, first) in (1..).zip(["PING", "MULTI", "BLPOP list 0", "*1\r\n$500000000"]) {
         let mut client = server.connect();
@@ -81,6 +84,7 @@ fn the_query_buffer_limit_disconnects_logs_and_counts() {
 
 #[test]
 fn client_memory_evicts_no_key() {
+    simulate!();
     let server = cache(&["--client-output-buffer-limit", "pubsub 0 0 0"]);
     let mut readers = [(); 5].map(|()| server.connect());
     readers.iter_mut().for_each(|reader| reader.check("GET large\r\n", "$10000000\r\n"));
@@ -100,6 +104,7 @@ fn client_memory_evicts_no_key() {
 
 #[test]
 fn registrations_and_arguments_evict_no_key() {
+    simulate!();
     let server = cache(&[]);
     let names = Vec::from_iter((100_000..200_000).map(|name| name.to_string()));
     let large = "x".repeat(30_000_000);
@@ -120,6 +125,7 @@ fn registrations_and_arguments_evict_no_key() {
 
 #[test]
 fn maxmemory_clients_spares_small_and_protected_clients() {
+    simulate!();
     let server = cache(&["--maxmemory-clients", "10%"]);
     let [mut small, mut protected, mut reader, mut transaction, pipeline] =
         [(); 5].map(|()| server.connect());
@@ -136,6 +142,7 @@ fn maxmemory_clients_spares_small_and_protected_clients() {
 
 #[test]
 fn a_unix_socket_serves_without_a_port_and_after_a_crash() {
+    simulate!();
     let mut server =
         Server::stopped(Kind::Standalone, SERVER, &["--unixsocket", "cache.sock", "--port", "0"]);
     let path = server.dir().join("cache.sock");
@@ -155,6 +162,7 @@ fn a_unix_socket_serves_without_a_port_and_after_a_crash() {
 
 #[test]
 fn reset_clears_the_name_but_not_the_library() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     client.talk(&[
@@ -168,6 +176,7 @@ fn reset_clears_the_name_but_not_the_library() {
 
 #[test]
 fn a_setting_applies_to_the_rest_of_its_transaction() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut subscriber = server.connect();
     subscriber.run("SUBSCRIBE __keyevent@0__:set");

@@ -70,17 +70,20 @@ fn flood(server: &Server) {
 
 #[test]
 fn a_flooded_cache_costs_a_queue_nothing() {
+    simulate!();
     flood(&Server::standalone(SERVER, &QUEUE_AND_CACHE));
 }
 
 #[test]
 fn a_flooded_cache_costs_a_queue_nothing_in_the_single_layout() {
+    simulate!();
     let options = ["--cluster-layout", "single", "--enable-debug-command", "yes"];
     flood(&Server::start(SERVER, &[&QUEUE_AND_CACHE[..], &options].concat()));
 }
 
 #[test]
 fn a_flooded_cache_costs_a_queue_nothing_in_a_sharded_cluster_and_any_node_reports_it() {
+    simulate!();
     let options =
         [&QUEUE_AND_CACHE[..], &["--cluster-databases", "2", "--enable-debug-command", "yes"]].concat();
     let (other, http) = http::start(Kind::Node, &options);
@@ -99,6 +102,7 @@ fn a_flooded_cache_costs_a_queue_nothing_in_a_sharded_cluster_and_any_node_repor
 
 #[test]
 fn a_reservation_is_lent_only_to_caches_and_protects_a_cache_too() {
+    simulate!();
     let server = Server::standalone(SERVER, &QUEUE_AND_CACHE);
     assert_eq!(configure(&server, "database-reserved-memory", "0 4mb 1 2mb"), None);
     assert_eq!(fill(&server, 1, 0..16), None);
@@ -118,6 +122,7 @@ fn a_reservation_is_lent_only_to_caches_and_protects_a_cache_too() {
 
 #[test]
 fn a_database_at_its_limit_refuses_writes_or_evicts_its_own_keys() {
+    simulate!();
     let (server, http) = http::start(Kind::Standalone, &[]);
     assert_eq!((fill(&server, 1, 0..32), server.run("SET a 1").as_str()), (None, "OK"));
     assert_eq!(configure(&server, "database-maxmemory", "1 1mb"), None);
@@ -153,6 +158,7 @@ fn a_database_at_its_limit_refuses_writes_or_evicts_its_own_keys() {
 
 #[test]
 fn contradictions_are_refused_by_name() {
+    simulate!();
     let base = "--maxmemory 100mb --database-maxmemory 1 10% --database-reserved-memory 0 50mb";
     let server = Server::standalone(SERVER, &base.split(' ').collect::<Vec<_>>());
     for (name, value, reason) in [
@@ -179,6 +185,7 @@ fn contradictions_are_refused_by_name() {
 
 #[test]
 fn reservations_beyond_memory_limit_warn_at_startup_and_cannot_grow() {
+    simulate!();
     const EXCESS: &str = "exceeds 'memory-limit'";
     let server =
         Server::standalone(SERVER, &["--memory-limit", "1gb", "--database-reserved-memory", "0 2gb"]);

@@ -11,6 +11,7 @@ fn with_databases(count: &str) -> Server {
 
 #[test]
 fn a_slot_is_counted_and_moved_with_all_its_databases() {
+    simulate!();
     let [source, target, replica] = join(["4", "8", "4"].map(with_databases));
     replica.replicate(&target);
     let lines = [
@@ -42,6 +43,7 @@ fn a_slot_is_counted_and_moved_with_all_its_databases() {
 
 #[test]
 fn imports_backups_and_restores_keep_the_databases() {
+    simulate!();
     let nodes = join(["4", "4"].map(with_databases));
     nodes[0].ok(&format!("CLUSTER SETSLOT 15495 NODE {}", nodes[1].id()));
     nodes[1].await_reply("EXISTS a", "0");
@@ -64,6 +66,7 @@ fn imports_backups_and_restores_keep_the_databases() {
 
 #[test]
 fn the_number_rises_with_the_last_member_and_never_falls() {
+    simulate!();
     let [mut first, mut second] = join(["1", "4"].map(with_databases));
     assert_eq!(second.error("SELECT 1"), "ERR SELECT is not allowed in cluster mode");
     first.set_options(&["--cluster-databases", "4"]);

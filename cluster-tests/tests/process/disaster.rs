@@ -20,6 +20,7 @@ fn await_no_majority(node: &Server) {
 
 #[test]
 fn survivors_keep_their_data_and_former_members_stay_out() {
+    simulate!();
     let [mut primary, replica, mut voter, watcher] = shard(&[]);
     assert_eq!(primary.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
     assert!(recover(&watcher, "--yes").unwrap_err().contains("Nothing to recover"));
@@ -52,6 +53,7 @@ fn survivors_keep_their_data_and_former_members_stay_out() {
 
 #[test]
 fn backup_and_restore_name_a_missing_majority() {
+    simulate!();
     let [mut primary, mut voter, survivor] = join(blank(&[]));
     let run = |tool: &str, directory: &str| {
         nuthatch(&format!(
@@ -71,6 +73,7 @@ fn backup_and_restore_name_a_missing_majority() {
 
 #[test]
 fn a_surviving_primary_takes_writes_again() {
+    simulate!();
     let [primary, mut replica, mut voter] = shard(&[]);
     primary.ok("SET key value");
     voter.kill();
@@ -83,6 +86,7 @@ fn a_surviving_primary_takes_writes_again() {
 
 #[test]
 fn a_survivor_that_restarted_brings_its_shard_back_from_disk() {
+    simulate!();
     let mut nodes: [Server; 3] = shard(&["--appendonly", "yes", "--appendfsync", "always"]);
     nodes[0].run_all(&["SET key value", "WAITAOF 1 1 0"]);
     let [primary, replica, voter] = &mut nodes;
@@ -100,6 +104,7 @@ fn a_survivor_that_restarted_brings_its_shard_back_from_disk() {
 
 #[test]
 fn a_chain_of_meets_heals_a_cluster_whose_addresses_all_changed() {
+    simulate!();
     let mut nodes = join(blank::<6>(&["--cluster-restart-empty", "yes"]));
     await_everywhere(&nodes, "cluster_metadata_voters", "5");
     nodes.iter_mut().for_each(Server::kill);
@@ -136,6 +141,7 @@ fn await_addresses(nodes: &[Server]) {
 
 #[test]
 fn a_meet_after_the_majority_has_healed_brings_back_a_moved_watcher() {
+    simulate!();
     let mut nodes = leave_a_watcher_behind();
     nodes[3].move_to_another_port();
     nodes[3].restart();
@@ -146,6 +152,7 @@ fn a_meet_after_the_majority_has_healed_brings_back_a_moved_watcher() {
 
 #[test]
 fn a_watcher_that_was_down_while_all_voters_moved_finds_them() {
+    simulate!();
     let mut nodes = leave_a_watcher_behind();
     nodes[3].restart();
     await_addresses(&nodes);
@@ -154,6 +161,7 @@ fn a_watcher_that_was_down_while_all_voters_moved_finds_them() {
 
 #[test]
 fn announced_host_names_heal_it_without_an_operator() {
+    simulate!();
     let named = ["--cluster-restart-empty", "yes", "--cluster-announce-hostname", "localhost"];
     let elsewhere =
         [&named[..], &["--bind", "127.0.0.1", "127.0.0.2", "--cluster-announce-ip", "127.0.0.2"]].concat();
@@ -169,6 +177,7 @@ fn announced_host_names_heal_it_without_an_operator() {
 
 #[test]
 fn a_voter_restored_from_an_old_file_catches_up() {
+    simulate!();
     let mut nodes = join(blank::<3>(&[]));
     let file = nodes[2].dir().join("metadata.redb");
     nodes[2].kill();

@@ -69,8 +69,7 @@ fn an_insync_write_survives_its_primary() {
     // The primary goes by it a moment after it shows it; this connection does not wait for that.
     let mut client = nodes[0].connect();
     assert_eq!(client.query("CLIENT DURABILITY insync"), "+OK");
-    // A busy machine may have the replica left out for a moment: with two copies wanted, that is said.
-    eventually("all writes are on both copies", || write_all(&mut client));
+    assert!(write_all(&mut client), "a write was not confirmed");
     nodes[0].kill();
     nodes[1].await_reply("GET script", "script");
     for number in 0..2_000 {

@@ -7,6 +7,7 @@ use crate::{blank, join};
 
 #[tokio::test]
 async fn redirections_and_the_slot_map_use_the_preferred_endpoint() {
+    simulate!();
     let [owner, other] = join(blank(&[]));
     for (hostname, preferred, shown, dialled) in [
         ("", "hostname", "?", "127.0.0.1"),

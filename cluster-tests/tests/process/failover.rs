@@ -42,6 +42,7 @@ fn swap(primary: &Server, replica: &Server) {
 
 #[test]
 fn the_roles_are_swapped_without_losing_a_write() {
+    simulate!();
     let (first, second) = pair();
     swap(&first, &second);
     swap(&second, &first);
@@ -65,6 +66,7 @@ fn the_roles_are_swapped_with_redis() {
 
 #[test]
 fn a_stalled_replica_is_waited_for_until_the_timeout_or_an_abort() {
+    simulate!();
     let (primary, replica) = pair();
     let state = || primary.info("master_failover_state");
     replica.signal("STOP");
@@ -90,6 +92,7 @@ fn a_stalled_replica_is_waited_for_until_the_timeout_or_an_abort() {
 
 #[test]
 fn bad_requests_change_nothing() {
+    simulate!();
     let (primary, replica) = pair();
     for (server, request, expected) in [
         (&replica, "FAILOVER", "server is a replica"),
@@ -108,6 +111,7 @@ fn bad_requests_change_nothing() {
 
 #[test]
 fn a_replica_redirects_clients_that_ask_for_it() {
+    simulate!();
     let (primary, replica) = pair();
     let redirect = &*format!("-REDIRECT 127.0.0.1:{}", primary.port);
     assert_eq!(

@@ -22,6 +22,7 @@ fn shape(node: &Server) -> Vec<usize> {
 
 #[test]
 fn nodes_form_pairs_and_a_later_node_replaces_a_lost_one() {
+    simulate!();
     let mut nodes = [(); 5].map(|()| Server::stopped(Kind::Node, SERVER, &[]));
     let seeds = nodes[..3].iter().map(|node| node.address().to_string()).collect::<Vec<_>>().join(",");
     nodes.iter_mut().for_each(|node| node.set_options(&["--join", &seeds, "--cluster-replicas", "1"]));
@@ -42,6 +43,7 @@ fn nodes_form_pairs_and_a_later_node_replaces_a_lost_one() {
 /// Above 16 nodes, joins and updates are batched, and only the leader probes all members.
 #[test]
 fn a_large_cluster_admits_nodes_together_and_reports_a_lost_one() {
+    simulate!();
     let options = ["--cluster-node-timeout", "2000", "--cluster-auto-rebalance", "no"];
     let mut nodes = [(); 20].map(|()| Server::stopped(Kind::Node, SERVER, &options));
     let [seed, others @ ..] = &mut nodes;

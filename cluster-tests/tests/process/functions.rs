@@ -52,6 +52,7 @@ fn edit(server: &Server) {
 
 #[test]
 fn functions_and_scripts_have_their_own_cjson_settings() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--io-threads", "1"]);
     load(&server, "round", "_G.cjson.encode_number_precision(3) and cjson.encode(9.9876)");
     assert_eq!(results(&server, "round"), "9.99");
@@ -60,6 +61,7 @@ fn functions_and_scripts_have_their_own_cjson_settings() {
 
 #[test]
 fn info_shows_the_heap_that_libraries_take() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     load(&server, "large", &format!("'{}'", "x".repeat(100_000)));
     assert!((100_000..400_000).contains(&server.number("used_memory_vm_functions")));
@@ -69,6 +71,7 @@ fn info_shows_the_heap_that_libraries_take() {
 
 #[test]
 fn every_thread_runs_the_newest_code() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--io-threads", "2"]);
     let mut clients = [(); 4].map(|()| server.connect());
     for version in ["1", "2"] {
@@ -83,6 +86,7 @@ fn every_thread_runs_the_newest_code() {
 
 #[test]
 fn a_long_function_is_shown_and_killed() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--io-threads", "1", "--busy-reply-threshold", "1"]);
     load(&server, "spin", "(function() while true do end end)()");
     let mut caller = server.connect();
@@ -97,6 +101,7 @@ fn a_long_function_is_shown_and_killed() {
 
 #[test]
 fn libraries_survive_a_crash_and_a_rewrite() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &["--appendonly", "yes", "--appendfsync", "always"]);
     edit(&server);
     for _ in 0..2 {
@@ -111,6 +116,7 @@ fn libraries_survive_a_crash_and_a_rewrite() {
 
 #[test]
 fn stored_libraries_of_version_2_are_loaded() {
+    simulate!();
     for appendonly in ["no", "yes"] {
         let mut server = Server::stopped(Kind::Standalone, SERVER, &["--appendonly", appendonly]);
         let folder = if appendonly == "yes" { "appendonlydir" } else { "" };
@@ -173,6 +179,7 @@ fn files_and_payloads_are_exchanged_with_peers() {
 
 #[test]
 fn one_load_serves_every_node_after_a_failover_a_join_and_a_restart() {
+    simulate!();
     let mut nodes = shard::<3>(&[]);
     edit(&nodes[2]);
     let has_all = |node: &Server| results(node, EDITED.0) == EDITED.1;
@@ -190,6 +197,7 @@ fn one_load_serves_every_node_after_a_failover_a_join_and_a_restart() {
 
 #[test]
 fn clients_may_send_the_same_edit_to_every_node() {
+    simulate!();
     let nodes = join(blank::<3>(&[]));
     let everywhere = |words: &[&str]| {
         thread::scope(|scope| {
@@ -209,6 +217,7 @@ fn clients_may_send_the_same_edit_to_every_node() {
 
 #[test]
 fn a_cluster_states_its_limits() {
+    simulate!();
     let [node] = join(blank(&["--cluster-max-version", "2"]));
     assert!(send(&node, &["FUNCTION", "LOAD", &library("f", "1")]).contains("needs cluster version 3"));
     node.ok("FUNCTION FLUSH");

@@ -73,6 +73,7 @@ impl Http {
 
 #[test]
 fn metrics_and_the_api_follow_a_standalone_node() {
+    simulate!();
     let (server, http) = start(Kind::Standalone, &[]);
     server.run_all(&["SET a 1 EX 1000", "GET a", "GET b", "SETRANGE big 100000 x"]);
     server.refuses("LPUSH a x", "WRONGTYPE");
@@ -101,6 +102,7 @@ fn metrics_and_the_api_follow_a_standalone_node() {
 
 #[test]
 fn bad_requests_are_refused_and_idle_connections_lock_nobody_out() {
+    simulate!();
     let (_server, http) = start(Kind::Standalone, &[]);
     assert_eq!(http.get("/nothing").0, 404);
     assert_eq!(http.get("/api/v1/history?seconds=301").0, 400);
@@ -114,6 +116,7 @@ fn bad_requests_are_refused_and_idle_connections_lock_nobody_out() {
 
 #[test]
 fn a_taken_http_port_is_named() {
+    simulate!();
     let (_server, http) = start(Kind::Standalone, &[]);
     let mut second = Server::stopped(Kind::Standalone, SERVER, &["--http-port", &http.0.to_string()]);
     assert!(second.try_restart().unwrap_err().to_string().contains("option 'http-port'"));
@@ -121,6 +124,7 @@ fn a_taken_http_port_is_named() {
 
 #[test]
 fn probes_and_scrapes_are_answered_while_a_script_runs() {
+    simulate!();
     let (server, http) = start(Kind::Standalone, &["--busy-reply-threshold", "10"]);
     server.ok("SET a 1");
     let mut script = TcpStream::connect(server.address()).unwrap();
@@ -135,6 +139,7 @@ fn probes_and_scrapes_are_answered_while_a_script_runs() {
 
 #[test]
 fn a_user_sees_only_what_its_permissions_allow() {
+    simulate!();
     let (server, http) = start(Kind::Standalone, &["--slowlog-log-slower-than", "0"]);
     server.run_all(&[
         "CLIENT SETNAME billing",
@@ -178,6 +183,7 @@ fn a_user_sees_only_what_its_permissions_allow() {
 
 #[tokio::test]
 async fn with_tls_only_the_probes_need_no_certificate() {
+    simulate!();
     let dir = tempfile::tempdir().unwrap();
     Authority::generate().unwrap().issue("node").unwrap().write(dir.path()).unwrap();
     let mut options = authority::server_options(dir.path()).to_vec();
@@ -201,6 +207,7 @@ async fn with_tls_only_the_probes_need_no_certificate() {
 
 #[test]
 fn a_node_is_not_ready_until_it_has_joined_or_reached_its_primary() {
+    simulate!();
     let absent = free_port().to_string();
     let (_node, http) = start(Kind::Node, &["--join", &format!("127.0.0.1:{absent}")]);
     http.becomes("joining");
@@ -210,6 +217,7 @@ fn a_node_is_not_ready_until_it_has_joined_or_reached_its_primary() {
 
 #[test]
 fn any_node_shows_failovers_and_a_replica_is_ready_only_in_sync() {
+    simulate!();
     let [(a, first), (b, second), (c, third)] = [(); 3].map(|()| start(Kind::Node, &[]));
     let [mut a, b, _c] = join([a, b, c]);
     (0..8).for_each(|n| _ = a.run(&format!("SETRANGE big:{n} 1000000 x")));

@@ -31,6 +31,7 @@ fn scan(nodes: &[Server], options: &str, mut between: impl FnMut(usize)) -> Vec<
 
 #[test]
 fn a_cluster_scan_finds_every_key_although_its_slot_moves() {
+    simulate!();
     let nodes = join(blank::<2>(&["--enable-debug-command", "yes"]));
     nodes[0].await_reply("SET a 1", "OK");
     nodes[0].ok("DEBUG POPULATE 300");
@@ -51,6 +52,7 @@ fn a_cluster_scan_finds_every_key_although_its_slot_moves() {
 
 #[test]
 fn zscan_can_leave_out_the_scores() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&["ZADD z 1 a 2 b", "SADD s a"]);
     assert_eq!(
@@ -62,6 +64,7 @@ fn zscan_can_leave_out_the_scores() {
 
 #[test]
 fn large_requests_and_replies_are_logged() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.ok("CONFIG SET commandlog-request-larger-than 129 commandlog-reply-larger-than 109");
     server.ok("COMMANDLOG RESET large-request");
@@ -82,6 +85,7 @@ fn large_requests_and_replies_are_logged() {
 
 #[test]
 fn clients_are_selected_by_filters() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let (mut a, mut b) = (server.connect(), server.connect());
     for line in ["CLIENT SETNAME a", "CLIENT SETINFO LIB-NAME x", "CLIENT CAPA redirect", "SELECT 2"] {

@@ -1,34 +1,18 @@
 //! A replica that joins its shard while clients write faster than it can follow.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use nuthatch_harness::{Kind, Relay, Server, Shaper, eventually};
+use nuthatch_harness::eventually;
 use nuthatch_proto::resp::Frame;
 
-use crate::{SERVER, join};
-
-const OPTIONS: &[&str] = &["--cluster-failover-timeout", "5000", "--repl-backlog-size", "8mb"];
-
-/// At most 16 MB/s.
-struct NarrowLink;
-
-impl Shaper for NarrowLink {
-    async fn hold(&self, len: usize, _read_at: Instant) -> bool {
-        tokio::time::sleep(Duration::from_micros(len as u64 / 16)).await;
-        true
-    }
-}
+use crate::{blank, join};
 
 #[test]
 fn writers_wait_for_a_slow_replica_but_not_for_a_stopped_one() {
-    let mut primary = Server::stopped(Kind::Node, SERVER, OPTIONS);
-    let ip = primary.address().ip();
-    let relay =
-        Relay::shaped((ip, 0).into(), (ip, primary.port + 10_000).into(), |_| [NarrowLink, NarrowLink]);
-    let relay = relay.expect("a port is free");
-    primary.add_options(&["--cluster-announce-bus-port", &relay.address().port().to_string()]);
-    primary.restart();
-    let [primary, replica] = join([primary, Server::start(SERVER, OPTIONS)]);
+    simulate!();
+    let [primary, replica] = join(blank(&["--repl-backlog-size", "8mb"]));
+    let link = primary.link_to(&replica);
+    link.shape(Duration::ZERO, Some(16_000_000));
     let value = "v".repeat(100_000);
     let mut writer = primary.connect();
     // More than the backlog holds.

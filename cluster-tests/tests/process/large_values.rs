@@ -23,6 +23,7 @@ fn bulk(text: &str) -> String {
 
 #[test]
 fn values_of_every_size_survive_pipelines_and_edits() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     for len in [16_383, 16_384, 20_000, 65_500, 65_536, 100_000, 262_144, 3_000_000] {
@@ -56,6 +57,7 @@ fn values_of_every_size_survive_pipelines_and_edits() {
 
 #[test]
 fn one_reply_carries_more_values_than_one_write() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let (mut client, text) = (server.connect(), value(1, 50_001));
     client.check(request(&["SET", "k", &text]), "+OK\r\n");
@@ -65,6 +67,7 @@ fn one_reply_carries_more_values_than_one_write() {
 
 #[test]
 fn slow_readers_share_one_value_and_get_it_as_it_was() {
+    simulate!();
     const LEN: u64 = 20_000_000;
     let server = Server::standalone(SERVER, &["--maxmemory", "35mb", "--maxmemory-policy", "allkeys-lru"]);
     let (mut writer, old) = (server.connect(), value(1, LEN as usize));
@@ -85,6 +88,7 @@ fn slow_readers_share_one_value_and_get_it_as_it_was() {
 
 #[test]
 fn a_reply_that_waits_for_the_replica_keeps_its_values() {
+    simulate!();
     let [primary, replica, _voter] = shard(&["--cluster-durability", "insync"]);
     let (mut client, old, new) = (primary.connect(), value(1, 100_000), value(2, 100_000));
     primary.await_reply("SET k 0", "OK");

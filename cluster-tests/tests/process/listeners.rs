@@ -6,6 +6,7 @@ use crate::SERVER;
 
 #[test]
 fn conflicting_options_are_named_at_startup() {
+    simulate!();
     for (kind, options, expected) in [
         (Kind::Standalone, "--sentinel-port 1", "'sentinel-port': requires cluster-enabled yes"),
         (Kind::Standalone, "--proxy-port 1", "'proxy-port': requires cluster-enabled yes"),
@@ -22,6 +23,7 @@ fn conflicting_options_are_named_at_startup() {
 
 #[test]
 fn every_port_asks_for_the_password_and_counts_towards_maxclients() {
+    simulate!();
     let node = Server::start_with_listeners(SERVER, &["--requirepass", "secret"]);
     let mut clients = [node.connect(), node.connect_sentinel(), node.connect_proxy(), node.connect_proxy()];
     for client in &mut clients {

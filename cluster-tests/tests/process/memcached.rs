@@ -118,6 +118,7 @@ impl Items {
 
 #[test]
 fn items_last_through_compression_and_restarts() {
+    simulate!();
     for persistence in ["--appendonly yes --appendfsync always", "--save 3600 1"] {
         let mut server = start(Kind::Standalone, &format!("--value-compression yes {persistence}"));
         let items = Items::store(&server);
@@ -131,6 +132,7 @@ fn items_last_through_compression_and_restarts() {
 
 #[test]
 fn items_last_through_a_migration_a_failover_and_a_backup() {
+    simulate!();
     let mut nodes = cluster(2, 2, "--memcached-read-timeout 60000 --proxy-timeout 60000");
     let items = Items::store(&nodes[3]);
     nodes.migrate(10_000..=14_000, 0);
@@ -152,6 +154,7 @@ fn items_last_through_a_migration_a_failover_and_a_backup() {
 
 #[test]
 fn a_lost_shard_gives_misses_and_silent_deletes_wait_for_it() {
+    simulate!();
     let options = "--appendonly yes --appendfsync always --proxy-timeout 600000 --memcached-read-timeout 100";
     let mut nodes = cluster(3, 0, &format!("{options} --cluster-require-full-coverage no"));
     let entry = sidecar(&nodes[1], options);
@@ -181,6 +184,7 @@ fn a_lost_shard_gives_misses_and_silent_deletes_wait_for_it() {
 /// The environment variable `KILLS` sets how many primaries are killed.
 #[test]
 fn counters_and_cas_lose_and_repeat_nothing_through_kills_and_a_resharding() {
+    simulate!();
     let kills = env::var("KILLS").map_or(2, |count| count.parse().expect("KILLS is a number"));
     let timeouts = "--proxy-timeout 60000 --memcached-read-timeout 60000";
     let mut nodes = cluster(2, 4, &format!("--cluster-durability insync {timeouts}"));
@@ -244,6 +248,7 @@ impl Drop for Stop<'_> {
 
 #[test]
 fn a_full_cache_evicts_or_drops_the_value_that_it_cannot_replace() {
+    simulate!();
     let server = start(Kind::Standalone, "--maxmemory 20mb --maxmemory-policy allkeys-adaptive");
     let client = &mut connect(&server);
     let data = "x".repeat(100_000);
@@ -269,6 +274,7 @@ fn a_full_cache_evicts_or_drops_the_value_that_it_cannot_replace() {
 
 #[test]
 fn the_buffers_of_a_client_that_takes_no_replies_evict_nothing() {
+    simulate!();
     let server = start(Kind::Standalone, "--maxmemory 40mb --maxmemory-policy allkeys-lru");
     let client = &mut connect(&server);
     assert_eq!(set(client, "large", &"x".repeat(1_000_000)), "STORED");
@@ -282,6 +288,7 @@ fn the_buffers_of_a_client_that_takes_no_replies_evict_nothing() {
 
 #[test]
 fn only_a_primary_that_takes_writes_grants_a_lease() {
+    simulate!();
     let primary = start(Kind::Standalone, "--repl-diskless-sync-delay 0");
     let replica = start(Kind::Standalone, "");
     let client = &mut connect(&primary);
@@ -297,6 +304,7 @@ fn only_a_primary_that_takes_writes_grants_a_lease() {
 
 #[test]
 fn doctor_notes_a_port_without_eviction() {
+    simulate!();
     let server = start(Kind::Standalone, "");
     let (_, report) = nuthatch(&format!("doctor {}", server.address()));
     assert!(report.contains("memcached-no-eviction"), "{report}");
@@ -304,6 +312,7 @@ fn doctor_notes_a_port_without_eviction() {
 
 #[test]
 fn a_wrapped_negative_time_expires_and_a_dump_ends() {
+    simulate!();
     let server = start(Kind::Standalone, "");
     let client = &mut connect(&server);
     client.talk(&[
@@ -318,6 +327,7 @@ fn a_wrapped_negative_time_expires_and_a_dump_ends() {
 
 #[test]
 fn resp_values_are_misses_and_their_names_are_taken() {
+    simulate!();
     let server = start(Kind::Standalone, "");
     server.run_all(&["SET string value", "RPUSH list value"]);
     let client = &mut connect(&server);
@@ -332,6 +342,7 @@ fn resp_values_are_misses_and_their_names_are_taken() {
 
 #[test]
 fn clients_log_in_with_a_password_or_a_certificate() {
+    simulate!();
     let authority = Authority::generate().unwrap();
     let node = authority.issue("node").unwrap();
     let ports = format!("--tls-port {} --tls-memcached-port {}", free_port(), free_port());
@@ -375,6 +386,7 @@ fn clients_log_in_with_a_password_or_a_certificate() {
 
 #[test]
 fn memcached_user_confines_anonymous_clients() {
+    simulate!();
     let server = start(Kind::Standalone, "--memcached-user app");
     server.ok("ACL SETUSER app on >secret ~* +@all db=1");
     server.connect().talk(&[("CONFIG SET user-database 'app 1'", "+OK"), ("SET kept 1", "+OK")]);
@@ -387,6 +399,7 @@ fn memcached_user_confines_anonymous_clients() {
 
 #[test]
 fn the_port_needs_cluster_version_6() {
+    simulate!();
     let nodes = cluster(1, 0, "--cluster-max-version 5");
     let client = &mut connect(&nodes[0]);
     assert!(set(client, "k", "x").starts_with("SERVER_ERROR The Memcached port needs cluster version 6"));

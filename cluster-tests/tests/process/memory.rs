@@ -49,6 +49,7 @@ fn check_data(server: &Server) {
 
 #[test]
 fn active_defragmentation_returns_memory_and_then_rests() {
+    simulate!();
     let (server, empty) =
         fragment(&["--active-defrag-ignore-bytes", "1mb", "--active-defrag-cycle-min", "25"]);
     assert!(!is_compact(&server, empty));
@@ -63,6 +64,7 @@ fn active_defragmentation_returns_memory_and_then_rests() {
 
 #[test]
 fn memory_purge_defragments_without_the_option() {
+    simulate!();
     let (server, empty) = fragment(&[]);
     assert!(!is_compact(&server, empty));
 
@@ -74,6 +76,7 @@ fn memory_purge_defragments_without_the_option() {
 
 #[test]
 fn maxmemory_takes_a_percentage() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--maxmemory", "100%"]);
     let all = server.number("maxmemory");
     assert!(all > 0 && all <= server.number("total_system_memory"));
@@ -104,6 +107,7 @@ fn assert_evicts_nothing(server: &Server, work: impl FnOnce() + Send) {
 
 #[test]
 fn the_slow_log_and_the_acl_log_evict_nothing() {
+    simulate!();
     let server =
         Server::standalone(SERVER, &["--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"]);
     assert_evicts_nothing(&server, || {
@@ -118,6 +122,7 @@ fn the_slow_log_and_the_acl_log_evict_nothing() {
 
 #[test]
 fn a_snapshot_of_large_values_evicts_nothing() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     assert_eq!(server.run("SETRANGE string 7999999 x"), "8000000");
     server.connect().run_pipeline(&vec![vec!["RPUSH", "list", &value(1).repeat(100)]; 80]);
@@ -129,6 +134,7 @@ fn a_snapshot_of_large_values_evicts_nothing() {
 
 #[test]
 fn messages_for_a_stalled_node_evict_nothing() {
+    simulate!();
     let [node, stalled] = join(blank(&[]));
     stalled.signal("STOP");
     assert_evicts_nothing(&node, || {

@@ -34,6 +34,7 @@ fn assert_within_limit(server: &Server) {
 
 #[test]
 fn a_cache_fills_its_limit_through_shifting_sizes_stuck_readers_and_a_resync() {
+    simulate!();
     let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &CACHE));
     for size in [600, 40_000, 3000] {
         assert_eq!(write(&primary, &format!("{size}:"), 70, size), [""; 0]);
@@ -65,6 +66,7 @@ fn a_cache_fills_its_limit_through_shifting_sizes_stuck_readers_and_a_resync() {
 
 #[test]
 fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
+    simulate!();
     let options = ["--memory-limit", "128mb", "--maxmemory-policy", "volatile-random"];
     let server = Server::standalone(SERVER, &options);
     let mut client = server.connect();
@@ -91,6 +93,7 @@ fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
 
 #[test]
 fn evictions_within_a_request_leave_its_keys_alone_and_reach_the_replica_and_the_log() {
+    simulate!();
     let options = "--memory-limit 96mb --maxmemory-policy allkeys-random --io-threads 1 --enable-debug-command yes \
                    --appendonly yes --auto-aof-rewrite-percentage 0 --repl-diskless-sync-delay 0";
     let [mut primary, replica] =
@@ -142,6 +145,7 @@ fn evictions_within_a_request_leave_its_keys_alone_and_reach_the_replica_and_the
 
 #[test]
 fn a_script_that_writes_in_every_slot_finishes() {
+    simulate!();
     let server =
         Server::standalone(SERVER, &["--memory-limit", "128mb", "--maxmemory-policy", "allkeys-lfu"]);
     assert_eq!(write(&server, "key", 100, 10_000), [""; 0]);
@@ -153,6 +157,7 @@ fn a_script_that_writes_in_every_slot_finishes() {
 
 #[test]
 fn a_full_cache_notices_that_a_blocked_client_with_a_pipeline_has_gone() {
+    simulate!();
     let server = Server::standalone(SERVER, &CACHE);
     assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
     let mut client = server.connect();
@@ -164,6 +169,7 @@ fn a_full_cache_notices_that_a_blocked_client_with_a_pipeline_has_gone() {
 
 #[test]
 fn concurrent_transactions_with_large_replies_take_turns() {
+    simulate!();
     let server = Server::standalone(SERVER, &CACHE);
     assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
     let value = "v".repeat(8000);
@@ -179,6 +185,7 @@ fn concurrent_transactions_with_large_replies_take_turns() {
 
 #[test]
 fn a_long_request_on_the_proxy_port_waits_for_eviction() {
+    simulate!();
     let options = ["--memory-limit", "128mb", "--cluster-layout", "single", "--io-threads", "1"];
     let server = Server::start_with_listeners(SERVER, &[&options, &CACHE[2..]].concat());
     server.await_text("CLUSTER INFO", "cluster_state:ok");
@@ -193,8 +200,9 @@ fn a_long_request_on_the_proxy_port_waits_for_eviction() {
 
 #[test]
 fn a_replica_above_its_limit_forwards_replies_that_are_not_large() {
+    simulate!();
     let nodes = Cluster::start_with(Shape::Single(2), |_| {
-        let mut node = Server::stopped(Kind::Node, SERVER, &["--cluster-failover-timeout", "30000"]);
+        let mut node = Server::stopped(Kind::Node, SERVER, &[]);
         node.add_listeners();
         node
     });
@@ -207,6 +215,7 @@ fn a_replica_above_its_limit_forwards_replies_that_are_not_large() {
 
 #[test]
 fn reads_go_on_while_a_pause_keeps_the_node_from_evicting() {
+    simulate!();
     let server = Server::standalone(SERVER, &CACHE);
     write(&server, "key", 50, 10_000);
     server.ok("CLIENT PAUSE 600000 WRITE");
@@ -219,6 +228,7 @@ fn reads_go_on_while_a_pause_keeps_the_node_from_evicting() {
 
 #[test]
 fn a_full_store_refuses_writes_restarts_whole_and_recovers_after_deletions() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &[&CACHE[..2], &["--appendonly", "yes"]].concat());
     let errors = write(&server, "old", 90, 2000);
     assert!(
@@ -246,6 +256,7 @@ fn a_full_store_refuses_writes_restarts_whole_and_recovers_after_deletions() {
 
 #[test]
 fn the_backlog_is_small_and_grows_for_a_replica_that_is_away() {
+    simulate!();
     for limit in [["--maxmemory", "32mb"], ["--memory-limit", "160mb"]] {
         let options = [&limit[..], &CACHE[2..], &["--repl-diskless-sync-delay", "0"]].concat();
         let pair = [(); 2].map(|()| Server::standalone(SERVER, &options));
@@ -273,6 +284,7 @@ fn the_backlog_is_small_and_grows_for_a_replica_that_is_away() {
 
 #[test]
 fn a_backlog_of_large_values_leaves_the_keys_a_fifth_of_the_limit() {
+    simulate!();
     let options =
         [&["--memory-limit", "128mb", "--cluster-replica-no-failover", "yes"], &CACHE[2..]].concat();
     let [primary, replica] = shard(&options);

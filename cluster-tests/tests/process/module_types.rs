@@ -37,6 +37,7 @@ fn assert_serves(server: &Server, expected_digest: &str) {
 
 #[test]
 fn through_files_and_a_backup() {
+    simulate!();
     for (appendonly, command) in [("yes", "PING"), ("no", "SAVE")] {
         let mut server = Server::standalone(SERVER, &["--appendonly", appendonly]);
         (1..=2).for_each(|round| write(&server, round));
@@ -55,6 +56,7 @@ fn through_files_and_a_backup() {
 
 #[test]
 fn a_standalone_replica_with_other_options_has_the_same_data() {
+    simulate!();
     let primary = Server::standalone(SERVER, &[]);
     let replica = Server::standalone(SERVER, &["--bf-error-rate", "0.2", "--bf-max-filter-size", "1kb"]);
     write(&primary, 1);
@@ -67,6 +69,7 @@ fn a_standalone_replica_with_other_options_has_the_same_data() {
 
 #[test]
 fn through_a_failover_and_a_migration() {
+    simulate!();
     let [mut primary, replica, other] =
         shard(&["--cluster-durability", "insync", "--enable-debug-command", "yes"]);
     replica.ok("CONFIG SET notify-keyspace-events Kd");
@@ -85,6 +88,7 @@ fn through_a_failover_and_a_migration() {
 
 #[test]
 fn writes_rules_and_imports_wait_for_the_cluster_version() {
+    simulate!();
     let source = Server::standalone(SERVER, &[]);
     write(&source, 1);
     let [node] = join(blank(&["--cluster-max-version", "3", "--enable-debug-command", "yes"]));
@@ -112,6 +116,7 @@ fn writes_rules_and_imports_wait_for_the_cluster_version() {
 
 #[test]
 fn the_files_of_redis_load() {
+    simulate!();
     for (fixture, name, appendonly) in [("rdb", "dump.rdb", "no"), ("aof", "appendonly.aof", "yes")] {
         let mut server = Server::stopped(Kind::Standalone, SERVER, &["--appendonly", appendonly]);
         let fixture = format!("{}/../engine/fixtures/peers/modules.{fixture}", env!("CARGO_MANIFEST_DIR"));
@@ -152,6 +157,7 @@ fn stream_of_redis(listener: &TcpListener, is_full: bool, before_stream: impl Fn
 
 #[test]
 fn a_stream_of_redis_8_keeps_its_meaning_through_a_chain_and_a_restart() {
+    simulate!();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut replica = Server::standalone(SERVER, &["--repl-diskless-load", "swapdb"]);
     let last = Server::standalone(SERVER, &[]);
@@ -181,6 +187,7 @@ fn a_stream_of_redis_8_keeps_its_meaning_through_a_chain_and_a_restart() {
 
 #[test]
 fn a_cluster_imports_a_stream_of_redis_8_with_its_meaning() {
+    simulate!();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let [node] = join(blank(&[]));
     eventually("the node takes documents", || node.connect().say("JSON.DEL k") == ":0");
@@ -190,6 +197,7 @@ fn a_cluster_imports_a_stream_of_redis_8_with_its_meaning() {
 
 #[test]
 fn the_proxy_splits_documents_by_slot() {
+    simulate!();
     let [node] = join([Server::start_with_listeners(SERVER, &[])]);
     assert_eq!(run(&mut node.connect_proxy(), "JSON.MSET a . 1 b . 2; JSON.MGET b c a $"), "OK; [2] nil [1]");
     assert!(node.connect().say("JSON.MGET a b $").starts_with("-CROSSSLOT"));
@@ -197,6 +205,7 @@ fn the_proxy_splits_documents_by_slot() {
 
 #[test]
 fn permissions_scripts_tracking_expiry_and_eviction_apply() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--maxmemory-policy", "allkeys-lru"]);
     assert!(run(&mut server.connect(), "MODULE LIST").starts_with("name ReJSON ver "));
     server.ok("ACL SETUSER old on nopass ~* +@hyperloglog +@keyspace +pfdebug");

@@ -31,6 +31,7 @@ fn node_with(files: &[DataFile<'_>], options: &[&str]) -> Server {
 
 #[test]
 fn an_append_only_log_is_imported_once_and_left_unchanged() {
+    simulate!();
     let torn = [INCR, &INCR[..9]].concat();
     let single = [REDIS_6_LOG, b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", &torn].concat();
     for files in [&[MANIFEST, BASE, (INCREMENT, &torn)][..], &[("appendonly.aof", &single)]] {
@@ -50,6 +51,7 @@ fn an_append_only_log_is_imported_once_and_left_unchanged() {
 
 #[test]
 fn an_incomplete_append_only_directory_stops_the_start() {
+    simulate!();
     for (files, expected) in [
         (&[BASE][..], "appendonly.aof.manifest: No such file"),
         (&[MANIFEST, BASE], "incr.aof: No such file"),

@@ -9,8 +9,7 @@ use nuthatch_node::failpoints::ALWAYS_PARALLEL;
 use crate::proxy::{run, run_all};
 use crate::{SERVER, blank, join, single_layout};
 
-const OPTIONS: [&str; 6] =
-    ["--io-threads", "4", "--enable-debug-command", "yes", "--cluster-failover-timeout", "3000"];
+const OPTIONS: [&str; 4] = ["--io-threads", "4", "--enable-debug-command", "yes"];
 const COUNTERS: usize = 32;
 
 /// The second node uses its workers however small the machine's speed makes the batches.
@@ -65,6 +64,7 @@ fn under_load(mut writer: Connection, write: impl Fn(&mut Connection) -> bool + 
 
 #[test]
 fn readers_snapshots_and_a_promotion_see_a_prefix_with_whole_transactions() {
+    simulate!();
     let [mut primary, replica, other] = start();
     let mut writer = primary.connect();
     assert!(write_passes(&mut writer));
@@ -94,6 +94,7 @@ fn readers_snapshots_and_a_promotion_see_a_prefix_with_whole_transactions() {
 
 #[test]
 fn keyspace_events_keep_the_order_of_the_log() {
+    simulate!();
     let [primary, replica] = start();
     replica.ok("CONFIG SET notify-keyspace-events E$");
     let mut subscriber = replica.connect();
@@ -108,6 +109,7 @@ fn keyspace_events_keep_the_order_of_the_log() {
 
 #[test]
 fn workers_build_an_equal_replica_under_writes() {
+    simulate!();
     let [primary, replica] = join(blank(&OPTIONS));
     primary.ok("DEBUG POPULATE 30000 key 300");
     let append = |writer: &mut Connection| {

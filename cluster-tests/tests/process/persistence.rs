@@ -25,6 +25,7 @@ fn await_rewrite(server: &Server) {
 
 #[test]
 fn a_crash_amid_rewrites_keeps_acknowledged_writes_and_whole_scripts() {
+    simulate!();
     for policy in ["always", "everysec", "no"] {
         let mut server = logging(&["--appendfsync", policy]);
         let writers =
@@ -57,6 +58,7 @@ fn a_crash_amid_rewrites_keeps_acknowledged_writes_and_whole_scripts() {
 
 #[test]
 fn a_torn_transaction_is_dropped_whole_and_other_damage_stops_the_start() {
+    simulate!();
     let mut server = logging(&["--auto-aof-rewrite-percentage", "0"]);
     server.ok("SET a 1");
     // Larger than what is kept together for replicas alone.
@@ -77,6 +79,7 @@ fn a_torn_transaction_is_dropped_whole_and_other_damage_stops_the_start() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_full_disk_refuses_writes_and_loses_nothing() {
+    // Real time: its limit on the size of files would also hit simulated sockets.
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
     for policy in ["always", "everysec"] {
@@ -109,6 +112,7 @@ pub(crate) fn restart_with_faulty_disk(server: &mut Server) -> std::path::PathBu
 
 #[test]
 fn several_workers_save_and_load_keys_that_change_meanwhile() {
+    simulate!();
     let mut server = logging(&["--io-threads", "8"]);
     let mut client = server.connect();
     for db in 0..2 {
@@ -138,6 +142,7 @@ fn several_workers_save_and_load_keys_that_change_meanwhile() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
+    // Real time: it preloads the fault harness's disk.
     let mut server = logging(&["--appendfsync", "always"]);
     let fault = restart_with_faulty_disk(&mut server);
     server.ok("SET kept 1");
@@ -153,6 +158,7 @@ fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
 
 #[test]
 fn the_log_is_switched_at_runtime_and_rewrites_itself() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &[]);
     assert!(server.log().contains("Persistence: off"));
     server.ok("SET before 1");
@@ -172,6 +178,7 @@ fn the_log_is_switched_at_runtime_and_rewrites_itself() {
 
 #[test]
 fn a_loaded_snapshot_is_kept_current_unless_the_options_say_otherwise() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &["--shutdown-on-sigterm", "save"]);
     let runs: [(&[&str], _); 4] =
         [(&[], "1"), (&["--save", ""], "2"), (&["--shutdown-on-sigterm", "nosave"], "2"), (&[], "2")];
@@ -186,6 +193,7 @@ fn a_loaded_snapshot_is_kept_current_unless_the_options_say_otherwise() {
 
 #[test]
 fn writes_stop_while_saves_fail() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--save", "3600 1"]);
     fs::create_dir(server.dir().join("dump.rdb")).unwrap();
     server.run("BGSAVE");
@@ -197,6 +205,7 @@ fn writes_stop_while_saves_fail() {
 
 #[test]
 fn clients_never_see_a_part_of_what_is_loading() {
+    simulate!();
     let mut server = logging(&[]);
     server.ok("DEBUG POPULATE 40000 key 120");
     server.stop();
@@ -217,6 +226,7 @@ fn clients_never_see_a_part_of_what_is_loading() {
 
 #[test]
 fn a_replica_stores_its_full_resync_and_counts_for_waitaof() {
+    simulate!();
     let (primary, mut replica) = (Server::standalone(SERVER, &[]), logging(&[]));
     replica.ok("SET replaced 1");
     primary.ok("SET copied 1");
@@ -228,6 +238,7 @@ fn a_replica_stores_its_full_resync_and_counts_for_waitaof() {
 
 #[test]
 fn a_cluster_node_keeps_a_snapshot_that_it_does_not_load() {
+    simulate!();
     let (standalone, mut node) = (Server::standalone(SERVER, &[]), Server::start(SERVER, &[]));
     standalone.run_all(&["SET a 1", "SAVE"]);
     let dump = fs::read(standalone.dir().join("dump.rdb")).unwrap();

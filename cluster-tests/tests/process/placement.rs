@@ -6,6 +6,7 @@ use crate::{blank, join, shard};
 
 #[test]
 fn replicas_trade_shards_to_leave_the_zone_of_their_primary() {
+    simulate!();
     let nodes = join(blank::<4>(&[]));
     let [north, north_replica, south, south_replica] = &nodes;
     north.ok(&format!("CLUSTER SETSLOT 0 NODE {}", south.id()));
@@ -28,6 +29,7 @@ fn replicas_trade_shards_to_leave_the_zone_of_their_primary() {
 
 #[test]
 fn a_no_failover_replica_waits_for_the_operator() {
+    simulate!();
     let options = ["--cluster-replica-no-failover", "yes", "--cluster-node-timeout", "1500"];
     let [mut primary, replica, other] = shard(&options);
     assert_eq!(primary.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);

@@ -15,6 +15,7 @@ fn write(node: &Server, round: usize) -> bool {
 
 #[test]
 fn a_full_cluster_shrinks_and_serves_again_after_all_nodes_were_killed() {
+    simulate!();
     let mut nodes = Cluster::start_with(Shape::Sharded { shards: 3, replicas: 3 }, |_| {
         let mut node = Server::stopped(Kind::Node, SERVER, &["--preset", "cache", "--memory-limit", "96mb"]);
         node.add_listeners();
@@ -44,6 +45,7 @@ fn a_full_cluster_shrinks_and_serves_again_after_all_nodes_were_killed() {
 
 #[test]
 fn doctor_suggests_it_to_an_evicting_cluster_without_persistence() {
+    simulate!();
     for (option, value, is_suggested) in
         [("--maxmemory-policy", "allkeys-lru", true), ("--preset", "cache", false)]
     {

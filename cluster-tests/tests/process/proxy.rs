@@ -27,20 +27,16 @@ use nuthatch_proto::resp::Frame;
 use crate::{SERVER, form};
 
 fn start(options: &[&str]) -> Server {
-    Server::start_with_listeners(
-        SERVER,
-        &[&["--io-threads", "1", "--proxy-timeout", "30000"], options].concat(),
-    )
+    Server::start_with_listeners(SERVER, &[&["--io-threads", "1"], options].concat())
 }
 
 fn two_shards(options: &[&str]) -> [Server; 2] {
     form([start(options), start(options)], 2, 0)
 }
 
-/// The single layout, with the first node as its primary. A busy machine causes no failover, and ends no wait for a member.
+/// The single layout, with the first node as its primary.
 fn trio(options: &[&str]) -> Cluster {
-    let common =
-        ["--cluster-durability", "insync", "--cluster-failover-timeout", "10000", "--proxy-timeout", "30000"];
+    let common = ["--cluster-durability", "insync"];
     let nodes = Cluster::start(SERVER, Shape::Single(3), &[&common, options].concat());
     if nodes.owner(0) != 0 {
         nodes.fail_over(0);
@@ -97,6 +93,7 @@ fn scan(client: &mut Connection, mut between: impl FnMut()) -> BTreeSet<String> 
 
 #[test]
 fn commands_reach_every_shard_and_replies_keep_their_order() {
+    simulate!();
     let nodes = two_shards(&["--rename-command", "STRLEN", "size"]);
     let client = &mut nodes[0].connect_proxy();
     for order in ["slot", "strict"] {
@@ -139,6 +136,7 @@ fn commands_reach_every_shard_and_replies_keep_their_order() {
 
 #[test]
 fn transactions_and_scripts_are_atomic_or_name_the_remedy() {
+    simulate!();
     let nodes = two_shards(&[]);
     let client = &mut nodes[0].connect_proxy();
     assert_eq!(
@@ -177,6 +175,7 @@ fn transactions_and_scripts_are_atomic_or_name_the_remedy() {
 
 #[test]
 fn subscribers_and_caches_hear_from_every_shard_once() {
+    simulate!();
     let nodes = two_shards(&["--notify-keyspace-events", "E$"]);
     let [mut writer, mut cache] = [0, 0].map(|index| nodes[index].connect_proxy());
     let mut subscribers = nodes.each_ref().map(Server::connect_proxy);
@@ -209,6 +208,7 @@ fn subscribers_and_caches_hear_from_every_shard_once() {
 
 #[test]
 fn a_user_keeps_its_rules_and_is_counted_once() {
+    simulate!();
     let nodes = two_shards(&["--user-max-connections", "app 1", "--cluster-secret", "a-secret-of-the-test"]);
     nodes[0].ok("ACL SETUSER app on >pw ~a ~b +@read +@write +eval");
     let client = &mut nodes[0].connect_proxy();

@@ -25,12 +25,13 @@ fn fail_over(to: &Server, from: &Server) {
 
 /// A primary with all slots, its replica, and a primary without slots.
 fn sharded() -> [Server; 3] {
-    let options = ["--io-threads", "1", "--proxy-timeout", "30000", "--cluster-failover-timeout", "5000"];
+    let options = ["--io-threads", "1"];
     form([(); 3].map(|()| Server::start_with_listeners(SERVER, &options)), 1, 1)
 }
 
 #[test]
 fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
+    simulate!();
     let [primary, replica, _other] = sharded();
     let (mut writer, mut reader, moved) =
         (primary.connect(), replica.connect(), format!("MOVED 3300 {}", primary.address()));
@@ -75,6 +76,7 @@ fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
 
 #[test]
 fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
+    simulate!();
     let [primary, replica, entry] = sharded();
     let move_slot = |slot: u16, key: &str| {
         primary.start_migration(slot..=slot, &entry);
@@ -119,6 +121,7 @@ fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
 
 #[test]
 fn a_plain_client_of_the_single_layout_is_sent_to_the_primary() {
+    simulate!();
     let [primary, replica] = single_layout::start(&[]);
     let (token, mut reader) = (write(&mut primary.connect_proxy(), "MSET a 1 b 2"), replica.connect());
     for client in [&mut reader, &mut replica.connect_proxy()] {
@@ -142,6 +145,7 @@ fn a_plain_client_of_the_single_layout_is_sent_to_the_primary() {
 
 #[test]
 fn a_standalone_server_accepts_the_commands_and_refuses_bad_arguments() {
+    simulate!();
     let node = Server::standalone(SERVER, &[]);
     let mut client = node.connect();
     let token = write(&mut client, "SET a 1");

@@ -46,6 +46,7 @@ fn await_command(server: &Server, command: &str) {
 
 #[test]
 fn a_long_script_holds_up_only_its_own_slots() {
+    simulate!();
     for io_threads in ["1", "3"] {
         let server = server(io_threads, "1000000");
         let mut popper = server.connect();
@@ -75,6 +76,7 @@ fn a_long_script_holds_up_only_its_own_slots() {
 
 #[test]
 fn a_script_waits_for_the_slot_of_another() {
+    simulate!();
     let server = server("1", "1000000");
     let mut first = begin(
         &server,
@@ -89,6 +91,7 @@ fn a_script_waits_for_the_slot_of_another() {
 
 #[test]
 fn a_script_runs_to_its_end_without_its_client() {
+    simulate!();
     let server = server("1", "1000000");
     let _client = begin(
         &server,
@@ -101,6 +104,7 @@ fn a_script_runs_to_its_end_without_its_client() {
 
 #[test]
 fn a_transaction_goes_on_behind_its_long_script() {
+    simulate!();
     let server = server("1", "1000000");
     let script = format!("EVAL \"{WAIT} return redis.call('incr', 'a')\" 0");
     let mut client = begin(&server, &["MULTI", "INCR a", &script, "INCR b", &script, "SELECT 1", "EXEC"]);
@@ -116,6 +120,7 @@ fn a_transaction_goes_on_behind_its_long_script() {
 
 #[test]
 fn one_thread_answers_busy_and_takes_kill_and_shutdown() {
+    simulate!();
     let mut server = server("1", "1");
     for requests in [
         &["EVAL \"while true do end\" 0"][..],
@@ -138,6 +143,7 @@ fn one_thread_answers_busy_and_takes_kill_and_shutdown() {
 
 #[test]
 fn a_long_script_causes_no_failover_and_reaches_the_replica_whole() {
+    simulate!();
     let [primary, replica, _voter] = shard::<3>(&["--io-threads", "1", "--busy-reply-threshold", "1000000"]);
     let mut client = primary.connect();
     client.talk(&[("SET n 0", "+OK"), ("WAIT 1 0", ":1")]);
@@ -211,6 +217,7 @@ fn transfer(server: &Server, mut seed: u64) {
 
 #[test]
 fn transfers_on_several_threads_keep_their_total() {
+    simulate!();
     let server = server("4", "1000000");
     (0..ACCOUNTS).for_each(|number| server.ok(&format!("SET account{number} 0")));
     thread::scope(|threads| {
@@ -223,6 +230,7 @@ fn transfers_on_several_threads_keep_their_total() {
 
 #[test]
 fn a_call_with_a_full_stack_of_arguments_gets_its_reply() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let line = format!("EVAL return(#redis.call(ARGV[1],unpack(ARGV,2))) 0 MGET{}", " k".repeat(7990));
     assert_eq!(server.converse(&[line.as_str()]), [":7990"]);
@@ -230,6 +238,7 @@ fn a_call_with_a_full_stack_of_arguments_gets_its_reply() {
 
 #[test]
 fn time_stands_still_within_a_script_or_transaction() {
+    simulate!();
     const TIME: &str = "table.concat(redis.call('time'), ' ')";
     let server = server("1", "1000000");
     let mut client = server.connect();
@@ -255,6 +264,7 @@ fn time_stands_still_within_a_script_or_transaction() {
 
 #[test]
 fn a_script_that_waits_for_the_time_to_pass_ends_once_it_is_busy() {
+    simulate!();
     let server = server("1", "50");
     let script = "EVAL \"local function now() return table.concat(redis.call('time'), ' ') end \
                   redis.call('set', 'k', 1, 'px', 5) local first = now() repeat until now() ~= first \
@@ -264,6 +274,7 @@ fn a_script_that_waits_for_the_time_to_pass_ends_once_it_is_busy() {
 
 #[test]
 fn with_a_threshold_of_zero_no_script_becomes_busy() {
+    simulate!();
     let server = server("1", "0");
     let script = "EVAL \"local function now() return table.concat(redis.call('time'), ' ') end \
                   local first = now() for i = 1, 1e7 do end return first == now()\" 0";
@@ -279,6 +290,7 @@ fn with_a_threshold_of_zero_no_script_becomes_busy() {
 
 #[test]
 fn a_command_that_outlasts_the_threshold_does_not_move_the_time() {
+    simulate!();
     let server = server("1", "1");
     let mut client = server.connect();
     for line in ["MULTI", "TIME", "DEBUG SLEEP 0.01", "TIME"] {
@@ -296,6 +308,7 @@ fn a_command_that_outlasts_the_threshold_does_not_move_the_time() {
 /// The numbers are those of Redis and Valkey.
 #[test]
 fn scripts_continue_one_random_sequence_and_do_not_disturb_each_other() {
+    simulate!();
     const DRAW: &str = "return math.random(1000000)";
     let server = server("2", "1000000");
     let eval = |body: &str| server.connect().say(&format!("EVAL \"{body}\" 0"));

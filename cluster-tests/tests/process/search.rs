@@ -78,6 +78,7 @@ fn info(client: &mut Connection, index: &str, name: &str) -> String {
 
 #[test]
 fn definitions_last_through_restarts_and_end_with_a_flush() {
+    simulate!();
     for persistence in [["--appendonly", "yes"], ["--save", "3600 1"]] {
         let mut server = Server::standalone(SERVER, &persistence);
         let mut restart = |transcript: &[(&str, &str)]| {
@@ -112,6 +113,7 @@ fn definitions_last_through_restarts_and_end_with_a_flush() {
 /// Every later release must read these files, so never regenerate them.
 #[test]
 fn stored_definitions_of_version_1_are_loaded() {
+    simulate!();
     for (appendonly, folder) in [("no", ""), ("yes", "appendonlydir")] {
         let mut server = Server::stopped(Kind::Standalone, SERVER, &["--appendonly", appendonly]);
         fs::create_dir_all(server.dir().join(folder)).unwrap();
@@ -136,6 +138,7 @@ fn stored_definitions_of_version_1_are_loaded() {
 
 #[test]
 fn a_replica_gets_definitions_from_the_snapshot_and_from_the_stream() {
+    simulate!();
     for load in ["disabled", "swapdb"] {
         let primary = Server::standalone(SERVER, &["--repl-diskless-sync-delay", "0"]);
         let replica = Server::standalone(SERVER, &["--repl-diskless-load", load]);
@@ -159,6 +162,7 @@ fn a_replica_gets_definitions_from_the_snapshot_and_from_the_stream() {
 
 #[test]
 fn transactions_and_scripts_see_their_own_writes() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let script = "redis.call('HSET', 'doc:2', 'n', 2) return redis.call('FT.SEARCH', 'i', '*', 'NOCONTENT')";
     check(
@@ -180,6 +184,7 @@ fn transactions_and_scripts_see_their_own_writes() {
 
 #[test]
 fn a_query_shows_no_part_of_a_script_and_ends_at_its_timeout() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--busy-reply-threshold", "600000"]);
     let client = &mut server.connect();
     server.run_all(&[CREATE, "HSET doc:1 n 1", "SET stop 0"]);
@@ -195,6 +200,7 @@ fn a_query_shows_no_part_of_a_script_and_ends_at_its_timeout() {
 
 #[test]
 fn expensive_queries_end_with_errors() {
+    // Real time: only computing makes the queries time out.
     let server = Server::standalone(SERVER, &["--search-timeout", "600000"]);
     let client = &mut server.connect();
     server.ok(CREATE);
@@ -231,6 +237,7 @@ fn expensive_queries_end_with_errors() {
 
 #[test]
 fn the_work_on_one_document_is_bounded() {
+    // Real time: only computing makes the query time out.
     let server = Server::standalone(SERVER, &["--search-timeout", "600000"]);
     let client = &mut server.connect();
     server.ok("FT.CREATE j ON JSON SCHEMA $.n NUMERIC");
@@ -242,6 +249,7 @@ fn the_work_on_one_document_is_bounded() {
     let words = Vec::from_iter((0..70_000).map(|n| format!("w{n}"))).join(" ");
     client.run_words(&["HSET", "doc:words", "body", &words]);
     client.run_words(&["HSET", "doc:digits", "b", &"1".repeat(3 << 20)]);
+    eventually("the index is built", || info(client, "i", "indexing") == "0");
     assert_eq!(info(client, "i", "hash_indexing_failures"), "1");
     let apply =
         |term: &str| format!("FT.AGGREGATE i * LOAD 1 b APPLY {} AS x TIMEOUT 20", [term; 1500].join("+"));
@@ -256,6 +264,7 @@ fn the_work_on_one_document_is_bounded() {
 
 #[test]
 fn a_user_needs_every_key_under_every_prefix() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.run_all(&[
         CREATE,
@@ -299,6 +308,7 @@ fn a_user_needs_every_key_under_every_prefix() {
 
 #[test]
 fn concurrent_writers_and_drops_never_show_a_hit_that_fails_its_filter() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--io-threads", "3", "--search-timeout", "600000"]);
     server.ok(CREATE);
     store(&mut server.connect(), 500);

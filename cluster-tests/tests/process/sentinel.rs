@@ -104,6 +104,7 @@ fn single() -> [Server; 3] {
 
 #[test]
 fn every_member_follows_a_kill_and_a_planned_failover() {
+    simulate!();
     let mut nodes = single();
     let (old, new, mut witness) = (nodes[0].port, nodes[1].port, nodes[2].connect_sentinel());
     let all_name = |nodes: &[Server], port| {
@@ -131,6 +132,7 @@ fn every_member_follows_a_kill_and_a_planned_failover() {
 
 #[test]
 fn an_isolated_member_sends_clients_to_the_next() {
+    simulate!();
     for survivor in [0, 2] {
         let nodes = single();
         let signal_others =
@@ -152,6 +154,7 @@ fn an_isolated_member_sends_clients_to_the_next() {
 
 #[test]
 fn a_sharded_cluster_names_a_proxy_port_from_version_4() {
+    simulate!();
     let node = Server::start_with_listeners(SERVER, &["--cluster-max-version", "3"]);
     let mut sentinel = node.connect_sentinel();
     assert!(sentinel.say("SENTINEL MASTERS").starts_with("-LOADING"));
@@ -167,6 +170,7 @@ fn a_sharded_cluster_names_a_proxy_port_from_version_4() {
 
 #[test]
 fn the_port_shares_neither_data_nor_channels_nor_pauses() {
+    simulate!();
     let node = Server::start_with_listeners(SERVER, &["--sentinel-master-name", "jobs"]);
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     let (mut sentinel, _subscriber) = (node.connect_sentinel(), subscribe(node.connect_sentinel()));
@@ -185,6 +189,7 @@ fn the_port_shares_neither_data_nor_channels_nor_pauses() {
 
 #[test]
 fn the_password_can_be_waived_for_discovery_only() {
+    simulate!();
     let node = Server::start_with_listeners(SERVER, &["--requirepass", "secret"]);
     let (mut operator, mut sentinel) = (node.connect(), node.connect_sentinel());
     assert!(sentinel.say(ADDRESS).starts_with("-NOAUTH"));
@@ -214,6 +219,7 @@ fn the_password_can_be_waived_for_discovery_only() {
 
 #[test]
 fn rules_on_sentinel_take_precedence_over_those_on_cluster() {
+    simulate!();
     let node = Server::start_with_listeners(SERVER, &["--user", "app", "on", ">pass", "+sentinel|myid"]);
     let mut user = node.connect_sentinel();
     eventually("the cluster has the user", || user.say("AUTH app pass") == "+OK");

@@ -32,6 +32,7 @@ const READONLY: &str = "-READONLY You can't write against a read only replica.";
 
 #[test]
 fn plain_clients_see_a_standalone_primary_and_its_replica() {
+    simulate!();
     let [primary, replica] = start(&[]);
     for (node, role) in [(&primary, "master"), (&replica, "replica")] {
         let mut client = node.connect();
@@ -71,6 +72,7 @@ fn plain_clients_see_a_standalone_primary_and_its_replica() {
 
 #[test]
 fn a_role_change_or_a_lost_lease_closes_plain_connections() {
+    simulate!();
     let mut nodes = start::<3>(&[]);
     let listen = |node: &Server| {
         let mut subscriber = node.connect();
@@ -103,6 +105,7 @@ fn a_role_change_or_a_lost_lease_closes_plain_connections() {
 
 #[test]
 fn the_tools_work_through_a_replica() {
+    simulate!();
     let [primary, replica] = start(&[]);
     assert_eq!(report("status", &replica, "").1["shards"][0]["nodes"].as_array().map(Vec::len), Some(2));
     assert_eq!(primary.converse(&["SELECT 7", "MSET a 1 b 2"]), ["+OK"; 2]);
@@ -114,6 +117,7 @@ fn the_tools_work_through_a_replica() {
 
 #[tokio::test]
 async fn the_rust_client_finds_the_primary_and_crosses_slots() {
+    simulate!();
     let [_primary, replica] = start(&[]);
     let client = Client::builder([replica.address().to_string()]).database(2).connect().await.unwrap();
     assert_eq!(client.atomic(["a", "b"].map(cmd::incr)).await.unwrap(), [1, 1]);
@@ -121,6 +125,7 @@ async fn the_rust_client_finds_the_primary_and_crosses_slots() {
 
 #[test]
 fn slots_move_only_after_the_layout_is_left() {
+    simulate!();
     let [primary] = start(&[]);
     let other = Server::start(SERVER, &["--cluster-databases", "16"]);
     other.refuses(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port), "cluster-layout single");

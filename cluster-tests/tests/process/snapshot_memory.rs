@@ -16,6 +16,7 @@ fn assert_within(server: &Server, limit: u64) {
 
 #[test]
 fn a_queue_of_most_of_the_memory_is_saved_copied_and_loaded_while_in_use() {
+    simulate!();
     let mut primary = Server::standalone(SERVER, &["--io-threads", "1"]);
     let limit = primary.peak_resident() + MEMORY;
     primary.ok(&format!("CONFIG SET memory-limit {limit}"));
@@ -69,6 +70,7 @@ fn a_queue_of_most_of_the_memory_is_saved_copied_and_loaded_while_in_use() {
 
 #[test]
 fn sparse_bitmaps_of_many_times_maxmemory_are_written_and_replayed() {
+    simulate!();
     let options = ["--maxmemory", "16mb", "--value-compression", "yes", "--appendonly", "yes"];
     let mut server = Server::standalone(SERVER, &options);
     let most = server.peak_resident() + (40 << 20);

@@ -41,6 +41,7 @@ fn repeat(node: &Server, command: &str, numbers: Range<usize>, size: usize) {
 
 #[test]
 fn three_shards_replicate_to_five_while_both_sides_reshard_and_fail_over() {
+    simulate!();
     let [mut active, mut standby] = [3, 5].map(|shards| Region::start(shards, 1, 80, &[]));
     let load = Load::start(&[&active]);
     standby.run("follow", &active.address());
@@ -71,6 +72,7 @@ fn three_shards_replicate_to_five_while_both_sides_reshard_and_fail_over() {
 
 #[test]
 fn a_standby_has_the_search_indexes_of_the_active_cluster() {
+    simulate!();
     let [active, standby] = [1, 2].map(|shards| Region::start(shards, 0, 0, &[]));
     let (source, copy) = (&active.nodes[0], &standby.nodes[1]);
     copy.ok("FT.CREATE own SCHEMA n NUMERIC");
@@ -93,6 +95,7 @@ fn a_standby_has_the_search_indexes_of_the_active_cluster() {
 
 #[test]
 fn a_primary_killed_at_each_step_of_a_switchover_loses_nothing() {
+    simulate!();
     let mut regions = [(); 2].map(|()| Region::start(1, 2, 0, &[]));
     regions[1].run("follow", &regions[0].address());
     let load = Load::start(&regions.each_ref());
@@ -133,6 +136,7 @@ fn await_demotion(standby: &Region, demotion: u64) {
 
 #[test]
 fn a_forced_promotion_loses_no_more_than_it_says_and_the_old_side_fails_back() {
+    simulate!();
     let [first, second] = [1, 2].map(|shards| Region::start(shards, 0, 20, &[]));
     first.nodes[0].ok("SET untouched value");
     second.run("follow", &first.address());
@@ -165,6 +169,7 @@ fn a_forced_promotion_loses_no_more_than_it_says_and_the_old_side_fails_back() {
 
 #[test]
 fn both_sides_resume_from_their_files_and_an_empty_source_erases_nothing() {
+    simulate!();
     let mut active = one_node(&["--appendonly", "yes", "--cluster-restart-empty", "yes"]);
     let mut standby = one_node(&["--save", "3600 1"]);
     let load = Load::start(&[&active]);
@@ -197,6 +202,7 @@ fn both_sides_resume_from_their_files_and_an_empty_source_erases_nothing() {
 
 #[test]
 fn a_standby_that_stalls_or_fills_up_holds_up_no_write() {
+    simulate!();
     let (active, standby) =
         (one_node(&["--repl-backlog-size", "1mb"]), one_node(&["--maxmemory-policy", "allkeys-lru"]));
     let (source, copy) = (&active.nodes[0], &standby.nodes[0]);
@@ -229,6 +235,7 @@ fn a_standby_that_stalls_or_fills_up_holds_up_no_write() {
 
 #[test]
 fn a_standby_without_files_copies_again_after_a_restart() {
+    simulate!();
     let (active, mut standby) = (one_node(&[]), one_node(&[]));
     active.nodes[0].ok("SET key value");
     standby.run("follow", &active.address());
@@ -238,6 +245,7 @@ fn a_standby_without_files_copies_again_after_a_restart() {
 
 #[test]
 fn a_half_copied_slot_is_never_read_and_a_promotion_empties_it() {
+    simulate!();
     let (active, standby) = (single(&["--replica-copy-max-rate", "64kb"]), single(&[]));
     assert_eq!(active.nodes[0].run("RPUSH b large"), "1");
     assert_eq!(active.nodes[0].run("SETRANGE large 20000000 x"), "20000001");

@@ -25,6 +25,7 @@ pub(crate) fn await_output(line: &str, part: &str) {
 
 #[test]
 fn mistakes_are_refused_and_change_nothing() {
+    simulate!();
     let [active, standby, third] =
         ["1", "1", "2"].map(|count| Server::start(SERVER, &["--cluster-databases", count]));
     let [a, s, t] = [&active, &standby, &third].map(Server::address);
@@ -69,6 +70,7 @@ fn mistakes_are_refused_and_change_nothing() {
 
 #[test]
 fn links_use_tls_and_their_own_user_in_both_directions() {
+    simulate!();
     let issued = Authority::generate().unwrap().issue("node").unwrap();
     let [(active, a), (standby, s)] = ["east", "west"].map(|password| {
         let (mut node, port) = (Server::stopped(Kind::Node, SERVER, &[]), free_port());
@@ -115,6 +117,7 @@ fn links_use_tls_and_their_own_user_in_both_directions() {
 
 #[test]
 fn every_view_shows_the_lag_and_a_broken_link() {
+    simulate!();
     let mut active = Server::start(SERVER, &["--maxmemory", "2gb"]);
     let (standby, http) = http::start(Kind::Node, &["--maxmemory", "1gb"]);
     let (a, s) = (active.address(), standby.address());
@@ -155,6 +158,7 @@ fn every_view_shows_the_lag_and_a_broken_link() {
 
 #[test]
 fn yes_keeps_the_copy_of_a_source_that_restarted_empty() {
+    simulate!();
     let [mut active, standby] = blank(&["--cluster-restart-empty", "yes"]);
     [&active, &standby].into_iter().for_each(serve);
     let follow = format!("standby follow {} {}", standby.address(), active.address());
@@ -170,6 +174,7 @@ fn yes_keeps_the_copy_of_a_source_that_restarted_empty() {
 
 #[test]
 fn a_standby_is_displaced_only_once_it_has_left() {
+    simulate!();
     let [active, mut first, second] = blank(&["--appendonly", "yes"]);
     [&active, &first, &second].into_iter().for_each(serve);
     let [a, f, s] = [&active, &first, &second].map(Server::address);
@@ -187,6 +192,7 @@ fn a_standby_is_displaced_only_once_it_has_left() {
 
 #[test]
 fn settings_that_lose_keys_are_named_and_stop_a_switchover() {
+    simulate!();
     let cache = ["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
     let active = Server::start(SERVER, &[&cache[..], &["--appendonly", "yes"]].concat());
     let [standby, replica] = single_layout::start(&cache);

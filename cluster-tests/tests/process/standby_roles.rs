@@ -12,7 +12,7 @@ use crate::subcommands::expect;
 use crate::{SERVER, join, single_layout};
 
 fn cluster(options: &[&str]) -> Server {
-    let common = ["--appendonly", "yes", "--io-threads", "1", "--proxy-timeout", "30000"];
+    let common = ["--appendonly", "yes", "--io-threads", "1"];
     let [node] = join([Server::start_with_listeners(SERVER, &[&common, options].concat())]);
     node
 }
@@ -50,6 +50,7 @@ fn assert_reads(node: &Server, token: &str, start: &str) {
 
 #[test]
 fn an_old_side_that_returns_at_a_new_address_takes_no_write() {
+    simulate!();
     let [mut east, west] = pair();
     east.kill();
     standby("promote --force --yes", &west);
@@ -66,6 +67,7 @@ fn an_old_side_that_returns_at_a_new_address_takes_no_write() {
 
 #[test]
 fn an_old_side_outwaits_a_silent_peer_and_keeps_asking() {
+    simulate!();
     let [mut east, west] = pair();
     east.kill();
     west.signal("STOP");
@@ -81,6 +83,7 @@ fn an_old_side_outwaits_a_silent_peer_and_keeps_asking() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn sentinel_clients_find_the_active_side() {
+    simulate!();
     let [east] = single_layout::start(&[]);
     let [west, replica] = single_layout::start(&[]);
     follow(&west, &east);
@@ -104,6 +107,7 @@ async fn sentinel_clients_find_the_active_side() {
 
 #[test]
 fn a_token_outlives_switchovers_and_the_pairing() {
+    simulate!();
     let [east] = single_layout::start(&[]);
     let [west, replica] = single_layout::start(&[]);
     // The other cluster's topology never reaches this index.
@@ -125,6 +129,7 @@ fn a_token_outlives_switchovers_and_the_pairing() {
 
 #[test]
 fn the_token_of_a_write_that_a_promotion_lost_fails_on_both_sides() {
+    simulate!();
     let [east, west] = pair();
     let set_login = |password: &str| {
         for node in [&east, &west] {
@@ -150,6 +155,7 @@ fn the_token_of_a_write_that_a_promotion_lost_fails_on_both_sides() {
 
 #[test]
 fn tokens_pass_between_cluster_versions_4_and_5() {
+    simulate!();
     let east = cluster(&["--cluster-max-version", "4"]);
     let west = cluster(&[]);
     follow(&west, &east);
@@ -168,6 +174,7 @@ fn tokens_pass_between_cluster_versions_4_and_5() {
 
 #[test]
 fn a_token_outlives_a_round_trip_through_cluster_version_4() {
+    simulate!();
     let east = cluster(&[]);
     let west = cluster(&["--cluster-max-version", "4"]);
     follow(&west, &east);

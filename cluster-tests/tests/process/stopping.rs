@@ -48,6 +48,7 @@ fn check_that_it_keeps_what_it_answered(end: impl FnOnce(&Server)) {
 
 #[test]
 fn nothing_is_answered_that_the_last_save_does_not_have() {
+    simulate!();
     check_that_it_keeps_what_it_answered(|server| server.signal("TERM"));
     check_that_it_keeps_what_it_answered(|server| {
         // Its connection ends without an answer.
@@ -57,6 +58,7 @@ fn nothing_is_answered_that_the_last_save_does_not_have() {
 
 #[test]
 fn every_logged_write_is_answered_before_the_exit() {
+    simulate!();
     let mut server =
         Server::standalone(SERVER, &["--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
     for key in 0..5 {
@@ -76,6 +78,7 @@ fn every_logged_write_is_answered_before_the_exit() {
 /// A client that tells the server to end may be gone before that has saved.
 #[test]
 fn a_server_ends_though_nobody_waits_for_it() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &[]);
     server.ok(MUCH);
     let mut client = server.connect();
@@ -90,6 +93,7 @@ fn a_server_ends_though_nobody_waits_for_it() {
 
 #[test]
 fn a_server_that_cannot_save_goes_on_until_it_can() {
+    simulate!();
     let options = ["--save", "3600 1", "--enable-protected-configs", "yes"];
     let mut server = Server::standalone(SERVER, &options);
     server.ok("SET a 1");
@@ -115,6 +119,7 @@ fn a_server_that_cannot_save_goes_on_until_it_can() {
 
 #[test]
 fn a_save_that_is_on_is_given_up_when_the_server_ends_without_one() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &[]);
     server.ok("SET a 1");
     server.ok("SAVE");
@@ -174,6 +179,7 @@ fn check_that_scripts_end([mut primary, follower]: [Server; 2]) {
 
 #[test]
 fn scripts_end_before_a_server_does_that_is_told_to() {
+    simulate!();
     check_that_scripts_end(shard(&[]));
     check_that_scripts_end(followed(&[]));
 }
@@ -189,6 +195,7 @@ fn begin_endless(server: &Server) -> Connection {
 
 #[test]
 fn what_a_script_wrote_that_the_end_cut_short_nobody_hears_of() {
+    simulate!();
     let busy = ["--busy-reply-threshold", "1"];
     let [mut primary, follower] = followed(&busy);
     let _client = begin_endless(&primary);
@@ -211,6 +218,7 @@ fn what_a_script_wrote_that_the_end_cut_short_nobody_hears_of() {
 
 #[test]
 fn replicas_have_everything_before_a_server_ends() {
+    simulate!();
     // Who waited for nothing that comes would never end.
     let [mut primary, follower] = followed(&["--shutdown-timeout", "1000000"]);
     let waits = |times| primary.log().matches("Waiting for replicas before shutting down").count() == times;
@@ -237,6 +245,7 @@ fn replicas_have_everything_before_a_server_ends() {
 
 #[test]
 fn who_wants_a_server_to_end_now_waits_for_no_replica() {
+    simulate!();
     let [mut primary, follower] = followed(&["--shutdown-timeout", "1000000"]);
     follower.signal("STOP");
     primary.ok("SET a 1");

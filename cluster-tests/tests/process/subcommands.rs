@@ -56,12 +56,13 @@ fn checks(node: &Server, rest: &str) -> (i32, String) {
     let (status, report) = report("doctor", node, rest);
     let findings = report["findings"].as_array().expect("a list").iter();
     let names = findings.filter_map(|finding| finding["check"].as_str());
-    // A busy machine causes stalls.
+    // The simulation's noise causes stalls.
     (status, names.filter(|name| !name.starts_with("stalls-")).collect::<Vec<_>>().join(" "))
 }
 
 #[test]
 fn a_server_names_its_build_and_warns_about_test_variables() {
+    simulate!();
     let mut server = Server::standalone(SERVER, &[]);
     let build = server.info("nuthatch_build");
     assert!(!build.is_empty() && nuthatch("--version").1.ends_with(&format!(" build={build}\n")));
@@ -75,6 +76,7 @@ fn a_server_names_its_build_and_warns_about_test_variables() {
 
 #[test]
 fn a_shard_is_failed_over_drained_and_shrunk() {
+    simulate!();
     let [first, mut second, other] = shard(&["--availability-zone", "north"]);
     assert_eq!(first.converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
     eventually("all is well", || report("status", &other, "").0 == 0);
@@ -86,15 +88,7 @@ fn a_shard_is_failed_over_drained_and_shrunk() {
     eventually("doctor names the zone", || checks(&other, "").1.contains("one-zone"));
 
     let (old, new) = (first.address(), second.address());
-    // On a busy machine a replica can drop out of the in-sync set for a moment, and the command then refuses.
-    let fail_over = |flag: &str, expected: String| {
-        eventually("the replica is in sync", || {
-            let (status, text) = nuthatch(&format!("failover {old} {flag}"));
-            let is_lagging = text.contains("not in sync") || text.contains("no in-sync replica");
-            assert!(if status == 0 { text.contains(&expected) } else { is_lagging }, "{text}");
-            status == 0
-        });
-    };
+    let fail_over = |flag: &str, expected: String| expect(&format!("failover {old} {flag}"), 0, &expected);
     fail_over("--dry-run", format!("{new} would replace"));
     assert_eq!(first.info("role"), "master");
     fail_over("", format!("{new} has replaced {old}"));
@@ -115,6 +109,7 @@ fn a_shard_is_failed_over_drained_and_shrunk() {
 
 #[test]
 fn slots_follow_the_ring_a_plan_and_a_removal() {
+    simulate!();
     let [first, second] = join(blank(&[]));
     // Slots 12182 and 5061.
     ["SET foo 1", "SET bar 2"].iter().for_each(|line| first.ok(line));
@@ -144,6 +139,7 @@ fn slots_follow_the_ring_a_plan_and_a_removal() {
 
 #[test]
 fn a_standalone_server_is_examined_with_its_password() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--maxmemory", "1gb", "--appendonly", "yes"]);
     assert_eq!(checks(&server, ""), (2, "no-password debug-enabled".to_owned()));
     server.ok("CONFIG SET requirepass secret");
@@ -154,6 +150,7 @@ fn a_standalone_server_is_examined_with_its_password() {
 
 #[test]
 fn a_password_variable_works_with_and_without_its_line_end() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut admin = server.connect();
     for (password, variable, is_accepted) in [
@@ -174,6 +171,7 @@ fn a_password_variable_works_with_and_without_its_line_end() {
 
 #[test]
 fn a_new_node_is_down_and_an_absent_one_is_an_error() {
+    simulate!();
     let node = Server::start(SERVER, &[]);
     let (status, report) = report("status", &node, "");
     assert_eq!((status, &report["unserved_slots"]), (3, &json!(16384)));
@@ -187,6 +185,7 @@ fn a_new_node_is_down_and_an_absent_one_is_an_error() {
 
 #[test]
 fn completions_name_the_subcommands() {
+    simulate!();
     for shell in ["bash", "zsh", "fish"] {
         let (status, script) = nuthatch(&format!("completions {shell}"));
         assert!(status == 0 && script.contains("rebalance") && script.contains("dry-run"), "{shell}");
@@ -195,6 +194,7 @@ fn completions_name_the_subcommands() {
 
 #[test]
 fn a_removal_ends_with_three_voters() {
+    simulate!();
     let nodes: [Server; 4] = crate::shard(&[]);
     done("remove", &nodes[1], &nodes[0].id());
     assert!(!checks(&nodes[1], "").1.contains("few-voters"));

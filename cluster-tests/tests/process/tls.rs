@@ -81,6 +81,7 @@ fn answers(mut stream: impl Read + Write, request: &[u8]) -> bool {
 
 #[test]
 fn both_ports_refuse_expired_foreign_and_missing_certificates() {
+    simulate!();
     let authority = Authority::generate().unwrap();
     let (good, expired, foreign) = (authority.issue("node").unwrap(), expired(&authority), certificates());
     let node = start(Kind::Node, &good, CLUSTER);
@@ -106,6 +107,7 @@ fn both_ports_refuse_expired_foreign_and_missing_certificates() {
 
 #[test]
 fn the_log_and_config_check_name_each_unusable_ca() {
+    simulate!();
     let authority = Authority::generate().unwrap();
     let good = authority.issue("node").unwrap();
     let ca = [&*good.ca, &good.certificate, &expired(&authority).certificate].concat();
@@ -122,6 +124,7 @@ fn the_log_and_config_check_name_each_unusable_ca() {
 
 #[test]
 fn a_new_ca_and_certificate_drop_no_connection() {
+    simulate!();
     let (old, new) = (certificates(), certificates());
     let new = Issued { ca: format!("{}{}", old.ca, new.ca), ..new };
     let nodes = form([(); 2].map(|()| start(Kind::Node, &old, CLUSTER)), 1, 1);
@@ -152,6 +155,7 @@ fn a_new_ca_and_certificate_drop_no_connection() {
 
 #[test]
 fn a_bad_pair_keeps_the_last_good_one() {
+    simulate!();
     let authority = Authority::generate().unwrap();
     let good = authority.issue("node").unwrap();
     let mut server = start(Kind::Standalone, &good, "");
@@ -170,6 +174,7 @@ fn a_bad_pair_keeps_the_last_good_one() {
 
 #[tokio::test]
 async fn clients_are_sent_to_ports_of_their_own_kind() {
+    simulate!();
     let issued = certificates();
     let [owner, other] = join([(); 2].map(|()| start(Kind::Node, &issued, CLUSTER)));
     let (port, mut secure) = (tls_port(&owner), connect(tls_port(&other), &issued));
@@ -194,6 +199,7 @@ async fn clients_are_sent_to_ports_of_their_own_kind() {
 
 #[test]
 fn replies_that_exceed_the_socket_buffers_arrive_whole() -> io::Result<()> {
+    simulate!();
     let issued = certificates();
     let server = start(Kind::Standalone, &issued, "");
     let (mut client, value) = (connect(tls_port(&server), &issued), "v".repeat(20_000));
@@ -210,6 +216,7 @@ fn replies_that_exceed_the_socket_buffers_arrive_whole() -> io::Result<()> {
 
 #[test]
 fn replicaof_and_migrate_use_tls() {
+    simulate!();
     let issued = certificates();
     let options = "--tls-replication yes --tls-cluster yes --tls-verify-hostname yes --tls-protocols TLSv1.2";
     let [source, primary, replica] = [(); 3].map(|()| start(Kind::Standalone, &issued, options));
@@ -223,6 +230,7 @@ fn replicaof_and_migrate_use_tls() {
 
 #[test]
 fn a_tls_only_server_has_limits_and_no_plaintext_port() {
+    simulate!();
     let (issued, mut server) = (certificates(), Server::stopped(Kind::Standalone, SERVER, &[]));
     let port = configure(&mut server, &issued, "--port 0");
     server.spawn().unwrap();
@@ -248,6 +256,7 @@ fn a_tls_only_server_has_limits_and_no_plaintext_port() {
 
 #[test]
 fn nodes_with_and_without_tls_cluster_work_together_during_a_change() {
+    simulate!();
     let issued = certificates();
     let nodes = ["no", "yes"].map(|tls| {
         start(Kind::Node, &issued, &format!("--tls-cluster-allow-plaintext yes --tls-cluster {tls}"))
@@ -261,6 +270,7 @@ fn nodes_with_and_without_tls_cluster_work_together_during_a_change() {
 
 #[test]
 fn options_that_cannot_work_stop_the_start() {
+    simulate!();
     let (issued, mut server) = (certificates(), Server::stopped(Kind::Node, SERVER, &[]));
     for (options, expected) in [
         ("--port 0", "option 'tls-cluster'"),
@@ -277,6 +287,7 @@ fn options_that_cannot_work_stop_the_start() {
 
 #[test]
 fn a_certificate_logs_in_the_enabled_user_of_its_name() {
+    simulate!();
     let authority = Authority::generate().unwrap();
     let server = start(Kind::Standalone, &authority.issue("node").unwrap(), "");
     server.ok("ACL SETUSER alice on +@all");
@@ -311,6 +322,7 @@ proptest::proptest! {
 
 #[test]
 fn the_sentinel_and_proxy_ports_demand_a_certificate() {
+    simulate!();
     let (issued, sentinel, proxy) = (certificates(), free_port(), free_port());
     let _node =
         start(Kind::Node, &issued, &format!("--tls-sentinel-port {sentinel} --tls-proxy-port {proxy}"));
@@ -322,6 +334,7 @@ fn the_sentinel_and_proxy_ports_demand_a_certificate() {
 
 #[test]
 fn sentinel_clients_are_given_ports_of_their_own_kind() {
+    simulate!();
     let (issued, plain, secure) = (certificates(), free_port(), free_port());
     let mut node = Server::stopped(Kind::Node, SERVER, &[]);
     let options = format!("--cluster-layout single --sentinel-port {plain} --tls-sentinel-port {secure}");

@@ -39,6 +39,7 @@ fn await_told(client: &mut Connection, key: &str) {
 
 #[test]
 fn writes_expiry_eviction_and_flushes_invalidate() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = tracking(&server, "");
     let large = "x".repeat(2000);
@@ -65,6 +66,7 @@ fn writes_expiry_eviction_and_flushes_invalidate() {
 
 #[test]
 fn the_options_choose_the_keys() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.ok("ACL SETUSER narrow on nopass +@all ~user:1");
     for (options, requests, told) in [
@@ -88,6 +90,7 @@ fn the_options_choose_the_keys() {
 
 #[test]
 fn a_resp2_client_is_told_through_a_subscriber() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let (mut client, mut subscriber) = (server.connect(), server.connect());
     let id = subscriber.say("CLIENT ID")[1..].to_owned();
@@ -103,6 +106,7 @@ fn a_resp2_client_is_told_through_a_subscriber() {
 /// A client that caches what it reads must end up with the last value or with none.
 #[test]
 fn no_invalidation_overtakes_the_reply_that_it_is_about() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--io-threads", "2"]);
     let (mut reader, mut writer, done) = (tracking(&server, ""), server.connect(), AtomicBool::new(false));
     thread::scope(|threads| {
@@ -123,6 +127,7 @@ fn no_invalidation_overtakes_the_reply_that_it_is_about() {
 
 #[test]
 fn a_slot_that_leaves_invalidates_even_its_absent_keys() {
+    simulate!();
     let [source, target] = join(blank(&[]));
     let (mut client, mut listener) = (tracking(&source, ""), tracking(&source, "BCAST"));
     source.await_reply("EXISTS a", "0");
@@ -134,6 +139,7 @@ fn a_slot_that_leaves_invalidates_even_its_absent_keys() {
 
 #[test]
 fn a_replica_tells_of_writes_and_a_former_primary_of_its_failover() {
+    simulate!();
     let [primary, replica, _voter] = shard::<3>(&[]);
     let (mut on_primary, mut on_replica) = (tracking(&primary, ""), tracking(&replica, ""));
     told_before(&mut on_replica, "READONLY");

@@ -39,6 +39,7 @@ fn mode(path: &Path) -> u32 {
 
 #[test]
 fn a_user_without_rights_runs_only_what_needs_no_auth() {
+    simulate!();
     let (node, _) = with_user("", &[]);
     let is_allowed = |(_, line): &(_, String)| !log_in(&node, "app").say(line).contains("NOPERM User app");
     let allowed = Vec::from_iter(databases::requests().filter(is_allowed).map(|(spec, _)| spec.name));
@@ -47,6 +48,7 @@ fn a_user_without_rights_runs_only_what_needs_no_auth() {
 
 #[test]
 fn pipelines_transactions_and_scripts_are_checked() {
+    simulate!();
     let (node, mut app) = with_user("+@all ~a ~b", &[]);
     let denied = "-NOPERM No permissions to access a key\r\n";
     let pipeline = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n*2\r\n$3\r\nGET\r\n$1\r\nc\r\n";
@@ -68,6 +70,7 @@ fn pipelines_transactions_and_scripts_are_checked() {
 
 #[test]
 fn a_blocked_command_is_checked_again_when_it_wakes() {
+    simulate!();
     let (node, mut app) = with_user("+@all", &[]);
     for (wait, wake, rules, expected) in [
         ("BLPOP list 0", "RPUSH list x", "resetkeys", "-NOPERM"),
@@ -86,6 +89,7 @@ fn a_blocked_command_is_checked_again_when_it_wakes() {
 
 #[test]
 fn limits_hold_per_user() {
+    simulate!();
     let (node, mut app) = with_user("+@all ~*", &["--user-max-connections", "*", "1"]);
     assert_begins(&node.error("AUTH app sesame"), "ERR max number of clients reached for this user");
     app.talk(&[("AUTH app sesame", "+OK")]);
@@ -103,6 +107,7 @@ fn limits_hold_per_user() {
 
 #[test]
 fn renamed_commands_answer_only_to_their_new_name() {
+    simulate!();
     let (node, mut app) =
         with_user("+@all -incr ~*", &["--rename-command INCR bump", "--rename-command", "KEYS", ""]);
     assert_begins(&node.error("INCR n"), "ERR unknown command");
@@ -120,6 +125,7 @@ fn renamed_commands_answer_only_to_their_new_name() {
 
 #[test]
 fn the_audit_log_names_who_did_what_and_no_secret() {
+    simulate!();
     let (mut node, mut app) = with_user("+get", &["--audit-logfile", "audit.log"]);
     assert_begins(&app.say("GET other"), "-NOPERM");
     assert_begins(&app.say(r#"AUTH "a\"\n" sesame"#), "-WRONGPASS");
@@ -148,6 +154,7 @@ fn the_audit_log_names_who_did_what_and_no_secret() {
 
 #[test]
 fn the_acl_file_is_saved_privately_and_loaded_whole_or_not_at_all() {
+    simulate!();
     let mut node = Server::stopped(Kind::Standalone, SERVER, &["--aclfile", "users.acl"]);
     let path = node.dir().join("users.acl");
     assert!(node.try_restart().unwrap_err().to_string().contains("users.acl"));
@@ -174,6 +181,7 @@ fn the_acl_file_is_saved_privately_and_loaded_whole_or_not_at_all() {
 
 #[test]
 fn one_command_reaches_every_node_and_may_be_repeated() {
+    simulate!();
     let [first, second] = join(blank(&[]));
     first.ok("ACL SETUSER app on >old +acl");
     thread::scope(|scope| {
@@ -202,6 +210,7 @@ fn one_command_reaches_every_node_and_may_be_repeated() {
 
 #[test]
 fn requirepass_is_per_node_until_the_default_user_is_shared() {
+    simulate!();
     let [first, second] = join(blank(&[]));
     let mut admin = first.connect();
     admin.talk(&[("CONFIG SET requirepass local", "+OK"), ("ACL SETUSER app on >sesame", "+OK")]);
@@ -215,6 +224,7 @@ fn requirepass_is_per_node_until_the_default_user_is_shared() {
 
 #[test]
 fn shared_users_need_version_2() {
+    simulate!();
     let node = Server::start(SERVER, &["--cluster-max-version", "1", "--user app on >sesame"]);
     node.refuses("ACL SETUSER app off", "version 2");
     log_in(&node, "app");
@@ -222,6 +232,7 @@ fn shared_users_need_version_2() {
 
 #[test]
 fn users_survive_a_forced_recovery() {
+    simulate!();
     let [mut survivor, second, third] = join(blank(&[]));
     survivor.ok("ACL SETUSER admin on >sesame +@all");
     survivor.ok("ACL SETUSER default -cluster|recover");

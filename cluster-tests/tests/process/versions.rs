@@ -13,6 +13,7 @@ pub(crate) fn has_latest_version(node: &Server) -> bool {
 
 #[test]
 fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
+    simulate!();
     let options = ["--cluster-max-version", "1", "--availability-zone", "north"];
     let mut nodes = join(blank::<4>(&options));
     let shows_zones = |node: &Server| node.run("CLUSTER SHARDS").contains("north");
@@ -32,6 +33,7 @@ fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
 /// Every later release must open these files.
 #[test]
 fn metadata_files_of_formats_4_to_6_open_whole() {
+    simulate!();
     for (file, version) in [
         (&include_bytes!("../../../server/node/fixtures/metadata-v4.redb")[..], "4"),
         (include_bytes!("../../../server/node/fixtures/metadata-v5.redb"), "5"),

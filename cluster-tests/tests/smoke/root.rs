@@ -1,6 +1,6 @@
 //! The quick tier's tests of real servers: each shows one main function through the Rust client.
 //!
-//! They must pass with an unoptimised server on a busy machine. The details are in the slow tier's `process` tests.
+//! They must pass with an unoptimised server on any Linux. The details are in the slow tier's `process` tests.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -8,17 +8,23 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_client::{BlockingClient, Client, cmd};
-use nuthatch_harness::{Cluster, Server, Shape, TIMEOUT, eventually};
+use nuthatch_harness::{Cluster, Server, Shape, TIMEOUT, eventually, simulate, simulation};
 
 const SERVER: &str = env!("CARGO_BIN_EXE_nuthatch");
 
-/// With this lease, a busy machine causes no failover.
-const OPTIONS: [&str; 4] = ["--cluster-failover-timeout", "10000", "--cluster-durability", "insync"];
-
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
+fn options() -> Vec<&'static str> {
+    let mut options = vec!["--cluster-durability", "insync"];
+    // Where a simulation is impossible, a busy machine must cause no failover.
+    if !simulation::is_active() {
+        options.extend(["--cluster-failover-timeout", "10000"]);
+    }
+    options
+}
+
 fn start(shards: usize, replicas: usize) -> Outcome<(Cluster, BlockingClient)> {
-    let cluster = Cluster::start(SERVER, Shape::Sharded { shards, replicas }, &OPTIONS);
+    let cluster = Cluster::start(SERVER, Shape::Sharded { shards, replicas }, &options());
     let builder = Client::builder([cluster[0].address().to_string()]);
     let client =
         builder.deadline(TIMEOUT).connect_timeout(TIMEOUT).stall_timeout(TIMEOUT).connect_blocking()?;
@@ -68,6 +74,7 @@ fn write_through(
 
 #[test]
 fn a_cluster_forms_and_the_client_reaches_every_shard() -> Outcome {
+    simulate!();
     let (cluster, client) = start(3, 0)?;
     assert_eq!(cluster[0].cluster_info("cluster_metadata_voters"), "3");
     for number in 0..100 {
@@ -83,6 +90,7 @@ fn a_cluster_forms_and_the_client_reaches_every_shard() -> Outcome {
 
 #[test]
 fn an_unread_key_expires_on_the_primary_and_its_replica() -> Outcome {
+    simulate!();
     let (cluster, client) = start(1, 1)?;
     client.run(cmd::set_for("kept", 1, Duration::from_secs(3600)))?;
     client.run(cmd::set("expired", 1))?;
@@ -97,6 +105,7 @@ fn an_unread_key_expires_on_the_primary_and_its_replica() -> Outcome {
 
 #[test]
 fn a_full_cache_evicts_on_the_primary_and_its_replica() -> Outcome {
+    simulate!();
     const WRITES: usize = 2000;
     let (cluster, client) = start(1, 1)?;
     let [primary, replica] = cluster.into_array();
@@ -118,6 +127,7 @@ fn a_full_cache_evicts_on_the_primary_and_its_replica() -> Outcome {
 
 #[test]
 fn a_replica_replaces_a_killed_primary_and_has_every_acknowledged_write() -> Outcome {
+    simulate!();
     let (mut cluster, client) = start(2, 1)?;
     write_through(&client, || {
         cluster[0].kill();
@@ -133,8 +143,9 @@ fn a_replica_replaces_a_killed_primary_and_has_every_acknowledged_write() -> Out
 
 #[test]
 fn a_new_shard_gets_its_slots_and_no_write_fails() -> Outcome {
+    simulate!();
     let (cluster, client) = start(2, 0)?;
-    let added = Server::start(SERVER, &OPTIONS);
+    let added = Server::start(SERVER, &options());
     added.meet(&cluster[0]);
     cluster[0].await_text("CLUSTER INFO", "cluster_metadata_voters:3");
     let errors = write_through(&client, || {

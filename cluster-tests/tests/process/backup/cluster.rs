@@ -80,6 +80,7 @@ fn contents(node: &Server) -> Vec<Frame> {
 
 #[test]
 fn three_shards_under_write_load_restore_into_five() {
+    simulate!();
     let (source, target, directory) = (cluster::<3>(), cluster::<5>(), tempdir().unwrap());
     fill(&source[0]);
     // Two keys of one slot that are always written together.
@@ -105,6 +106,7 @@ fn three_shards_under_write_load_restore_into_five() {
 
 #[test]
 fn slots_that_move_between_two_snapshots_are_saved_exactly_once() {
+    simulate!();
     let ([first, second, third], directory) = (cluster(), tempdir().unwrap());
     fill(&first);
     // The backup waits at the second node while the other two trade slots.
@@ -129,6 +131,7 @@ fn slots_that_move_between_two_snapshots_are_saved_exactly_once() {
 
 #[test]
 fn a_backup_waits_for_a_failover() {
+    simulate!();
     let ([mut primary, replica, _voter], directory) = (shard(&[]), tempdir().unwrap());
     assert_eq!(primary.converse(&["SET k v", "WAIT 1 0"]), ["+OK", ":1"]);
     primary.kill();
@@ -137,6 +140,7 @@ fn a_backup_waits_for_a_failover() {
 
 #[test]
 fn a_shard_that_lost_its_data_fails_the_backup_and_leaves_no_files() {
+    simulate!();
     let (mut nodes, directory) = (cluster::<3>(), tempdir().unwrap());
     nodes[2].restart();
     fails(tool("backup --timeout 2", &nodes[0], &directory), "cannot back up slots 10922-16383: ");
@@ -145,6 +149,7 @@ fn a_shard_that_lost_its_data_fails_the_backup_and_leaves_no_files() {
 
 #[test]
 fn a_cluster_needs_all_slots_and_takes_only_database_0() {
+    simulate!();
     let (source, node) = (Server::standalone(SERVER, &[]), Server::start(SERVER, &[]));
     assert_eq!(source.converse(&["SET a 1", "SELECT 3", "SET b 2", "SAVE"]), ["+OK"; 4]);
     fails(tool("backup", &node, node.dir().join("backup")), "slots 0-16383 are not assigned");

@@ -8,6 +8,7 @@ use crate::{SERVER, blank, join};
 
 #[test]
 fn libraries_go_from_a_server_to_a_cluster_and_back() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let [node] = join(blank(&[]));
     load(&server, "a", "1");

@@ -115,6 +115,7 @@ impl Setup {
 
 #[test]
 fn a_stall_as_long_as_the_timeout_is_retried() {
+    simulate!();
     let setup = Setup::start();
     let mut backup = setup.backup(&[(PART, Fault::Stall)]);
     backup.args(["--timeout", "3"]).env("AWS_TIMEOUT", "3s");
@@ -124,6 +125,7 @@ fn a_stall_as_long_as_the_timeout_is_retried() {
 
 #[test]
 fn lost_answers_do_not_fail_a_backup() {
+    simulate!();
     let setup = Setup::start();
     succeeds(setup.backup(&[(COMPLETE, Fault::Stall), (MANIFEST, Fault::Stall)]));
     setup.assert_objects(2);
@@ -131,6 +133,7 @@ fn lost_answers_do_not_fail_a_backup() {
 
 #[test]
 fn a_failed_backup_cleans_up_and_can_be_repeated() {
+    simulate!();
     let (setup, refuse) = (Setup::start(), Fault::Status(StatusCode::FORBIDDEN));
     for faults in [&[(MANIFEST, refuse)][..], &[(MANIFEST, Fault::Stall), (MANIFEST, refuse)]] {
         fails(setup.backup(faults), "403");

@@ -11,6 +11,7 @@ use crate::{SERVER, copy_directory};
 
 #[test]
 fn all_databases_are_restored_behind_a_password() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--requirepass", "secret"]);
     let directory = server.dir().join("new/backup #1");
     assert_eq!(server.converse(&["AUTH secret", "SET a 0", "SELECT 9", "SET a 9"]), ["+OK"; 4]);
@@ -30,6 +31,7 @@ fn all_databases_are_restored_behind_a_password() {
 
 #[test]
 fn a_user_who_may_not_restore_does_not_flush() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.ok("SET live 1");
     for rules in ["~* -restore", "~live", "~* -flushall"] {
@@ -41,6 +43,7 @@ fn a_user_who_may_not_restore_does_not_flush() {
 
 #[test]
 fn an_append_log_is_no_source() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--appendonly", "yes"]);
     server.ok("SET live 1");
     fails(tool("restore --flush", &server, server.dir().join("appendonlydir")), "is an append log");
@@ -49,6 +52,7 @@ fn an_append_log_is_no_source() {
 
 #[test]
 fn a_directory_with_an_append_log_is_no_source() {
+    simulate!();
     let options = ["--appendonly", "yes", "--appenddirname", "journal", "--appendfilename", "queue"];
     let server = Server::standalone(SERVER, &options);
     assert_eq!(server.converse(&["SET k old", "SAVE", "SET k new"]), ["+OK"; 3]);
@@ -58,6 +62,7 @@ fn a_directory_with_an_append_log_is_no_source() {
 
 #[test]
 fn a_server_is_restored_from_its_own_snapshot() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--save", "3600 1"]);
     assert_eq!(server.converse(&["SET k old", "SAVE", "SET k new"]), ["+OK"; 3]);
     succeeds(tool("restore --flush", &server, server.dir().join("dump.rdb")));
@@ -66,6 +71,7 @@ fn a_server_is_restored_from_its_own_snapshot() {
 
 #[test]
 fn a_restore_that_cannot_finish_deletes_nothing() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.ok("SET live 1");
     // A file without a checksum, whose second set of integers is malformed.
@@ -92,6 +98,7 @@ fn a_target_that_cannot_read_the_format_is_not_flushed() {
 
 #[test]
 fn an_interrupted_backup_can_be_repeated() {
+    simulate!();
     let (server, directory) = (Server::standalone(SERVER, &[]), tempdir().unwrap());
     let files = ["66397db7c9525-1.rdb", "66397db7c9525-2.rdb#1", "2026-01.rdb"]
         .map(|name| directory.path().join(format!("nuthatch-backup-{name}")));
@@ -105,6 +112,7 @@ fn an_interrupted_backup_can_be_repeated() {
 
 #[test]
 fn a_backup_of_version_1_restores() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     succeeds(tool("restore --dry-run", &server, V1));
     assert_eq!(server.run("DBSIZE"), "0");
@@ -124,6 +132,7 @@ fn a_backup_of_version_1_restores() {
 
 #[test]
 fn a_damaged_backup_is_refused_before_the_target_is_flushed() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.ok("SET precious 1");
     let check = |damage: &dyn Fn(&Path), message| {
@@ -148,6 +157,7 @@ fn a_damaged_backup_is_refused_before_the_target_is_flushed() {
 
 #[test]
 fn plain_rdb_files_give_the_same_data_as_loading_them() {
+    simulate!();
     let [mut loaded, restored] =
         [(); 2].map(|()| Server::standalone(SERVER, &["--enable-debug-command", "yes"]));
     for peer in ["redis-6.2", "redis-8.8", "valkey-9.1"] {
@@ -163,6 +173,7 @@ fn plain_rdb_files_give_the_same_data_as_loading_them() {
 
 #[test]
 fn a_target_that_is_too_small_fails_the_restore() {
+    simulate!();
     let [source, target] = [(); 2].map(|()| Server::standalone(SERVER, &[]));
     set_large_values(&source, 6);
     source.ok("SAVE");
@@ -186,6 +197,7 @@ fn a_target_that_is_too_small_fails_the_restore() {
 
 #[test]
 fn a_restore_beyond_what_memory_limit_leaves_deletes_nothing() {
+    simulate!();
     let source = Server::standalone(SERVER, &["--rdbcompression", "no"]);
     // Less than the limit, which also covers the process's overhead.
     set_large_values(&source, 58);

@@ -62,6 +62,7 @@ async fn own_types_go_both_ways(deployment: Deployment) -> Outcome {
 
 #[test]
 fn the_blocking_client_needs_no_runtime() -> Outcome {
+    simulate!();
     let deployment = Deployment::start(Kind::Standalone);
     let cache = deployment.builder().connect_blocking()?;
     cache.set("k", 5)?;
@@ -75,6 +76,7 @@ fn the_blocking_client_needs_no_runtime() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_spans_the_shards() -> Outcome {
+    simulate!();
     let nodes = join(blank::<2>(&["--cluster-databases", "4"]));
     let url =
         |database| Builder::from_url(&format!("redis://{}/{database}", nodes[0].address())).map(patient);

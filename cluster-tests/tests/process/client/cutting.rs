@@ -35,6 +35,7 @@ async fn increment(client: &Client, key: &str, way: usize) -> Vec<Result<i64, Er
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_counter_lies_between_the_acknowledged_and_the_possible_increments() -> Outcome {
+    simulate!();
     let deployment = Deployment::start(Kind::Standalone);
     let direct = deployment.client().await;
     for seed in 0..4 {

@@ -18,6 +18,7 @@ async fn is_insync(client: &Client) -> [bool; 3] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_level_holds_on_every_node_and_after_reconnection() -> Outcome {
+    simulate!();
     let deployment = Deployment::start(Kind::Cluster);
     deployment.nodes[0].ok("CONFIG SET cluster-min-insync 2");
     let (plain, raw) = (deployment.client().await, deployment.client().await);

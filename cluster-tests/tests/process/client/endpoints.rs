@@ -9,6 +9,7 @@ use super::{Outcome, SERVER};
 
 #[tokio::test]
 async fn every_scheme_reaches_the_server() -> Outcome {
+    simulate!();
     let directory = tempfile::tempdir()?;
     Authority::generate()?.issue("server")?.write(directory.path())?;
     let (path, tls_port) = (directory.path().display(), free_port().to_string());

@@ -66,6 +66,7 @@ async fn a_full_server_is_retried(deployment: Deployment) -> Outcome {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_rotated() -> Outcome {
+    simulate!();
     let (directory, port) = (tempfile::tempdir()?, free_port().to_string());
     let (path, files) = (directory.path().to_owned(), server_options(directory.path()));
     let options = Vec::from_iter(files.iter().map(String::as_str).chain(["--tls-port", &port]));
@@ -85,6 +86,7 @@ async fn certificates_are_rotated() -> Outcome {
 
 #[tokio::test]
 async fn an_explicit_database_overrides_that_of_the_login() -> Outcome {
+    simulate!();
     let server = Server::standalone(SERVER, &["--user-database", "app", "1"]);
     server.ok("ACL SETUSER app on >secret ~* +@all");
     server.ok("SET k zero");

@@ -16,11 +16,10 @@ use crate::subcommands::succeed;
 
 against!(clusters: commands_for_all_keys_reach_the_present_primaries);
 against!(standalone: a_name_leads_to_the_new_primary, a_batch_keeps_its_order, a_deadline_outlasts_the_stall_timeout);
-#[cfg(target_os = "linux")]
-against!(standalone: a_blocked_connection_is_kept_alive);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_seed_strands_neither_calls_nor_subscriptions() -> Outcome {
+    simulate!();
     let [seed, heir] = shard(&[]);
     let builder = patient(Client::builder([seed.address().to_string()])).refresh_interval(HOUR);
     let (client, publisher) = (builder.clone().connect().await?, builder.clone().connect().await?);
@@ -92,6 +91,7 @@ async fn a_name_leads_to_the_new_primary(deployment: Deployment) -> Outcome {
 
 #[test]
 fn a_client_outlives_its_runtime() -> Outcome {
+    simulate!();
     let [mut primary, replica, _voter] = shard(&[]);
     let client =
         Runtime::new()?.block_on(patient(Client::builder([primary.address().to_string()])).connect())?;
@@ -140,7 +140,10 @@ async fn a_deadline_outlasts_the_stall_timeout(deployment: Deployment) -> Outcom
 
 /// Dropping packets needs privileges, so this reads the socket's timer.
 #[cfg(target_os = "linux")]
-async fn a_blocked_connection_is_kept_alive(deployment: Deployment) -> Outcome {
+#[tokio::test]
+async fn a_blocked_connection_is_kept_alive() -> Outcome {
+    // Real time: it tests the kernel's TCP.
+    let deployment = Deployment::start(super::Kind::Standalone);
     let (server, client) = (&deployment.nodes[0], deployment.client().await);
     tokio::spawn(async move { client.blpop(["jobs"], Duration::ZERO).await });
     let has_timer = || {

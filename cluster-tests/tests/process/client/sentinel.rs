@@ -20,6 +20,7 @@ async fn await_replica_read(client: &Client, replicas: &[&Server]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_way_into_the_single_layout_survives_a_failover() -> Outcome {
+    simulate!();
     let [mut primary, second, third] = crate::single_layout::start(&[]);
     primary.ok("ACL SETUSER app on nopass ~* +@read +@write +@connection +@transaction");
     [&second, &third].iter().for_each(|node| node.await_text("ACL USERS", "app"));

@@ -8,6 +8,7 @@ use crate::ELECTION;
 
 #[test]
 fn what_came_in_vain_is_not_served_by_a_target_that_has_missed_the_end() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let _voter = replica_of(&source);
     let give = format!("CLUSTER SETSLOT {SLOT} NODE {}", target.id());
@@ -28,6 +29,7 @@ fn what_came_in_vain_is_not_served_by_a_target_that_has_missed_the_end() {
 
 #[test]
 fn a_source_that_is_short_of_memory_keeps_no_copy() {
+    simulate!();
     let [source, mut target] = all_and_nothing();
     let _voter = replica_of(&source);
     source.await_reply("SETRANGE a 29999999 x", "30000000");
@@ -41,6 +43,7 @@ fn a_source_that_is_short_of_memory_keeps_no_copy() {
 
 #[test]
 fn no_more_comes_than_evicting_makes_room_for() {
+    simulate!();
     let [source, target] = all_and_nothing();
     for key in 0..60 {
         source.await_reply(&format!("SETRANGE {{a}}{key} 999999 x"), "1000000");
@@ -56,6 +59,7 @@ fn no_more_comes_than_evicting_makes_room_for() {
 
 #[test]
 fn a_snapshot_has_only_the_keys_that_a_node_serves() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let saved = |node: &Server| {
         node.save();
@@ -75,6 +79,7 @@ fn a_snapshot_has_only_the_keys_that_a_node_serves() {
 /// It had the topology before the records, and showed the list as it grew.
 #[test]
 fn a_replica_that_has_missed_a_move_shows_no_part_of_it() {
+    simulate!();
     let [first, second] = all_and_nothing();
     let replica = replica_of(&first);
     let push: Vec<&str> =
@@ -98,6 +103,7 @@ fn a_replica_that_has_missed_a_move_shows_no_part_of_it() {
 
 #[test]
 fn a_node_without_replicas_keeps_a_log_only_while_slots_leave() {
+    simulate!();
     let [source, target] = all_and_nothing();
     send_slowly(&source, &target);
     assert_eq!(source.info("repl_backlog_active"), "1");

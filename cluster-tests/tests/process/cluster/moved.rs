@@ -24,6 +24,7 @@ fn subscriber_of(node: &Server) -> Connection {
 
 #[test]
 fn all_nodes_of_a_shard_have_its_channels_until_they_move() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let replica = replica_of(&source);
     let mut subscribers = [&source, &replica].map(subscriber_of);
@@ -41,6 +42,7 @@ fn all_nodes_of_a_shard_have_its_channels_until_they_move() {
 
 #[test]
 fn transactions_and_scripts_are_sent_after_their_slot() {
+    simulate!();
     let [source, target] = all_and_nothing();
     source.await_reply("SET a 1", "OK");
     let script = "EVAL return(redis.call([[incr]],KEYS[1])) 1 a";
@@ -65,6 +67,7 @@ fn transactions_and_scripts_are_sent_after_their_slot() {
 /// DBSIZE got TRYAGAIN in the midst of a transaction if the slot of other keys was about to be shut.
 #[test]
 fn a_transaction_about_all_keys_runs_before_a_handover_or_after_it() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let mut client = source.connect();
     for slot in 0..32 {
@@ -82,6 +85,7 @@ fn a_transaction_about_all_keys_runs_before_a_handover_or_after_it() {
 
 #[test]
 fn channels_of_shards_are_served_while_a_slot_has_no_owner() {
+    simulate!();
     let [primary, other] = all_and_nothing();
     let replica = replica_of(&primary);
     primary.ok("CLUSTER DELSLOTS 0");

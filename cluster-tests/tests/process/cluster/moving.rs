@@ -46,6 +46,7 @@ pub(super) fn replica_of(primary: &Server) -> Server {
 
 #[test]
 fn workers_move_small_slots_in_few_migrations() {
+    simulate!();
     let [source, target] = crate::blank(&["--io-threads", "4"]);
     source.ok("CLUSTER ADDSLOTSRANGE 0 16383");
     target.meet(&source);
@@ -68,6 +69,7 @@ fn workers_move_small_slots_in_few_migrations() {
 /// The thread that replicates waited for the script with what had come, and the replica took over.
 #[test]
 fn a_slow_script_at_the_target_costs_it_nothing() {
+    simulate!();
     let [source, target] = all_and_nothing();
     source.ok(&format!("CLUSTER SETSLOT 0 NODE {}", target.id()));
     let _replica = replica_of(&target);
@@ -81,6 +83,7 @@ fn a_slow_script_at_the_target_costs_it_nothing() {
 
 #[test]
 fn a_node_that_slots_are_on_their_way_to_is_not_drained() {
+    simulate!();
     let [source, target] = all_and_nothing();
     send_slowly(&source, &target);
     let drain = format!("CLUSTER NODE DRAIN {}", target.id());
@@ -95,6 +98,7 @@ fn a_node_that_slots_are_on_their_way_to_is_not_drained() {
 
 #[test]
 fn nor_is_the_replica_of_a_primary_that_is_gone() {
+    simulate!();
     let [mut primary, mut other] = all_and_nothing();
     let replica = replica_of(&primary);
     let drain = format!("CLUSTER NODE DRAIN {}", replica.id());
@@ -106,6 +110,7 @@ fn nor_is_the_replica_of_a_primary_that_is_gone() {
 
 #[test]
 fn a_slot_that_has_come_back_is_promised_to_nobody() {
+    simulate!();
     let [first, second] = all_and_nothing();
     first.ok(&format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", second.id()));
     second.await_reply("SET {a}stays 1", "OK");
@@ -116,6 +121,7 @@ fn a_slot_that_has_come_back_is_promised_to_nobody() {
 
 #[test]
 fn a_move_goes_on_when_its_source_has_failed_over() {
+    simulate!();
     let [mut source, target] = all_and_nothing();
     let _replica = replica_of(&source);
     send_slowly(&source, &target);
@@ -126,6 +132,7 @@ fn a_move_goes_on_when_its_source_has_failed_over() {
 
 #[test]
 fn what_a_busy_target_has_not_dropped_yet_does_not_come_back() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let (_voter, give) = (replica_of(&source), format!("CLUSTER SETSLOT {SLOT} NODE {}", target.id()));
     send_slowly(&source, &target);
@@ -142,6 +149,7 @@ fn what_a_busy_target_has_not_dropped_yet_does_not_come_back() {
 
 #[test]
 fn no_key_is_evicted_for_slots_that_come_unless_that_is_allowed() {
+    simulate!();
     let [source, target] = all_and_nothing();
     // The slot of `b`.
     source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", target.id()));
@@ -167,6 +175,7 @@ fn no_key_is_evicted_for_slots_that_come_unless_that_is_allowed() {
 
 #[test]
 fn who_waits_in_a_slot_is_sent_after_it_and_goes_on_there() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let replica = replica_of(&source);
     source.await_reply("XGROUP CREATE {a}s g 0 MKSTREAM", "OK");
@@ -196,6 +205,7 @@ fn who_waits_in_a_slot_is_sent_after_it_and_goes_on_there() {
 
 #[test]
 fn of_two_copies_only_one_is_drained() {
+    simulate!();
     let [primary, _other] = all_and_nothing();
     let replica = replica_of(&primary);
     primary.await_reply(&drain(&primary), "OK");
@@ -208,6 +218,7 @@ fn of_two_copies_only_one_is_drained() {
 
 #[test]
 fn clients_have_no_more_memory_while_slots_come() {
+    simulate!();
     let [mut source, target] = all_and_nothing();
     source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", target.id()));
     let used = || target.number("used_memory");
@@ -229,6 +240,7 @@ fn clients_have_no_more_memory_while_slots_come() {
 
 #[test]
 fn of_two_that_are_drained_at_once_the_one_that_may_go_does_not_take_over() {
+    simulate!();
     let [primary, _other] = all_and_nothing();
     let replica = replica_of(&primary);
     let asked = [&primary, &replica].map(|node| (node, format!("CLUSTER NODE DRAIN {}", node.id())));
@@ -249,6 +261,7 @@ fn of_two_that_are_drained_at_once_the_one_that_may_go_does_not_take_over() {
 
 #[test]
 fn a_replica_that_was_drained_before_its_shard_had_slots_is_no_heir() {
+    simulate!();
     let [source, primary] = all_and_nothing();
     let replica = replica_of(&primary);
     primary.await_reply(&drain(&replica), "OK");
@@ -259,14 +272,13 @@ fn a_replica_that_was_drained_before_its_shard_had_slots_is_no_heir() {
 
 #[test]
 fn no_key_is_evicted_to_send_a_long_element() {
+    simulate!();
     let [source, target] = all_and_nothing();
     source.await_reply("SET b 1", "OK");
     source.connect().run_words(&["HSET", "a", "f", &"x".repeat(40_000_000)]);
     let used = || source.number("used_memory");
     eventually("the request is freed", || used() < 70_000_000);
     source.ok(&format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {}", used() + 20_000_000));
-    // On a busy machine the slowest pace would take more than the test's minute.
-    source.ok("CONFIG SET cluster-migration-max-latency 0");
     send(&source, &target);
     eventually("the slot has come", || {
         source.run_all(&["SET b 1"; 100]);
@@ -277,6 +289,7 @@ fn no_key_is_evicted_to_send_a_long_element() {
 
 #[test]
 fn what_commands_cost_is_told_by_slot_until_the_slot_leaves() {
+    simulate!();
     let [source, target] = all_and_nothing();
     let told = |wish: &str| source.run(&format!("CLUSTER SLOT-STATS {wish}"));
     let traffic = || {

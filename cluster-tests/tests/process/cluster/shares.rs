@@ -25,6 +25,7 @@ fn owner_first<'s>(one: &'s Server, other: &'s Server) -> (&'s Server, &'s Serve
 /// They were answered before their votes were given to others, and the last node could decide nothing any more.
 #[test]
 fn nodes_may_be_ended_as_soon_as_they_are_forgotten() {
+    simulate!();
     let first = Server::start(SERVER, &[]);
     let [second, last] = [(); 2].map(|()| member_of(&first, &[]));
     last.await_text("CLUSTER INFO", "cluster_metadata_voters:3");
@@ -42,6 +43,7 @@ fn is_even(node: &Server) -> bool {
 /// redis-cli said that it had moved slots, and the planner had moved them back already.
 #[test]
 fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
+    simulate!();
     let first = Server::start(SERVER, &[]);
     let second = member_of(&first, &[]);
     first.ok("CLUSTER REBALANCE");
@@ -72,6 +74,7 @@ fn what_is_moved_by_hand_stays_until_a_rebalance_is_asked_for() {
 
 #[test]
 fn a_node_that_is_told_to_rebalance_has_a_cluster_do_so_that_was_made_by_hand() {
+    simulate!();
     let [first, _second] = all_and_nothing();
     assert!(first.run("CONFIG GET cluster-auto-rebalance").contains("no"));
     let _third = member_of(&first, &["--cluster-auto-rebalance", "yes"]);
@@ -80,6 +83,7 @@ fn a_node_that_is_told_to_rebalance_has_a_cluster_do_so_that_was_made_by_hand() 
 
 #[test]
 fn a_node_with_keys_of_a_slot_that_has_no_owner_is_not_drained() {
+    simulate!();
     let [other, node] = all_and_nothing();
     other.ok(&format!("CLUSTER SETSLOT {SLOT} NODE {}", node.id()));
     node.await_reply("SET a 1", "OK");
@@ -95,6 +99,7 @@ fn a_node_with_keys_of_a_slot_that_has_no_owner_is_not_drained() {
 
 #[test]
 fn a_drain_that_does_not_go_on_says_why() {
+    simulate!();
     let [full, node] = all_and_nothing();
     full.ok(&format!("CLUSTER SETSLOT {SLOT} NODE {}", node.id()));
     node.await_reply("SET a 1", "OK");
@@ -105,6 +110,7 @@ fn a_drain_that_does_not_go_on_says_why() {
 
 #[test]
 fn asking_for_the_keys_of_a_slot_whose_move_has_failed_does_not_move_it() {
+    simulate!();
     let [source, target] = all_and_nothing();
     source.await_reply("SET a 1", "OK");
     target.ok("CONFIG SET maxmemory 1");
@@ -118,6 +124,7 @@ fn asking_for_the_keys_of_a_slot_whose_move_has_failed_does_not_move_it() {
 /// They were two entries, and between them the planner could begin to make up for the move.
 #[test]
 fn a_move_by_hand_and_its_halt_are_agreed_on_together() {
+    simulate!();
     let first = Server::start(SERVER, &["--enable-debug-command", "yes"]);
     let second = member_of(&first, &["--enable-debug-command", "yes"]);
     first.ok("CLUSTER REBALANCE");

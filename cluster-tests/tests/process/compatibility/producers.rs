@@ -24,6 +24,7 @@ fn take_over(from: &Server, to: &Server) {
 
 #[test]
 fn through_files_and_a_standalone_replica() {
+    simulate!();
     for (appendonly, command) in [("yes", "PING"), ("no", "SAVE")] {
         let mut first = Server::standalone(SERVER, &["--appendonly", appendonly]);
         let id = first.run(ADD);
@@ -38,6 +39,7 @@ fn through_files_and_a_standalone_replica() {
 
 #[test]
 fn through_a_failover_and_a_migration() {
+    simulate!();
     let [mut primary, replica, other] =
         shard(&["--cluster-durability", "insync", "--stream-idmp-duration", "9999"]);
     let id = primary.run(ADD);

@@ -32,6 +32,7 @@ fn assert_refused(mut copy: Server) {
 
 #[test]
 fn a_copy_of_any_running_member_exits() {
+    simulate!();
     // The leader and primary, a replica, another voter and a node without a vote.
     let nodes: [Server; 4] = shard(&[]);
     nodes[0].ok("SET key value");
@@ -46,6 +47,7 @@ fn a_copy_of_any_running_member_exits() {
 
 #[test]
 fn a_copy_from_before_a_join_or_a_move_exits() {
+    simulate!();
     let nodes = blank::<2>(&[]);
     let images = nodes.each_ref().map(image_of);
     let mut nodes = join(nodes);
@@ -65,6 +67,7 @@ fn a_copy_from_before_a_join_or_a_move_exits() {
 
 #[test]
 fn a_paused_node_with_the_last_copy_keeps_its_place_until_the_node_timeout() {
+    simulate!();
     let nodes = join(blank::<3>(&["--cluster-node-timeout", "120000"]));
     nodes[0].ok("SET key value");
     let image = image_of(&nodes[0]);
@@ -88,6 +91,7 @@ fn a_paused_node_with_the_last_copy_keeps_its_place_until_the_node_timeout() {
 
 #[test]
 fn blank_seeds_wait_for_the_old_cluster_and_rejoin_it_after_a_recovery() {
+    simulate!();
     let mut nodes = [(); 3].map(|()| Server::stopped(Kind::Node, SERVER, &[]));
     let seeds = format!("{},{}", nodes[0].address(), nodes[1].address());
     for node in &mut nodes {
@@ -149,6 +153,7 @@ fn assert_rollback_is_reported(nodes: &[Server]) {
 
 #[test]
 fn a_voter_reports_changes_that_the_group_has_lost_and_catches_up() {
+    simulate!();
     let mut nodes = join(blank::<3>(&["--cluster-restart-empty", "yes"]));
     lose_changes(&mut nodes, 20);
     nodes[0].restart();
@@ -158,6 +163,7 @@ fn a_voter_reports_changes_that_the_group_has_lost_and_catches_up() {
 
 #[test]
 fn a_node_without_a_vote_reports_them_too() {
+    simulate!();
     let mut nodes = Vec::from(join(blank::<3>(&[])));
     nodes.push(Server::start(SERVER, &[]));
     nodes[3].meet(&nodes[0]);
@@ -167,6 +173,7 @@ fn a_node_without_a_vote_reports_them_too() {
 
 #[test]
 fn replaced_libraries_do_not_count_towards_maxmemory() {
+    simulate!();
     let nodes = join(blank::<4>(&[]));
     let load = |build: u32| {
         let padding = "x".repeat(100_000);

@@ -40,6 +40,7 @@ fn syncs(primary: &Server) -> [String; 2] {
 
 #[test]
 fn a_break_is_bridged_as_far_as_the_backlog_reaches() {
+    simulate!();
     let primary = ours(&["--repl-backlog-size", "64kb"]);
     let replica = replica_of(&primary, &[]);
     for (bytes, expected) in [(50_000, ["1", "1"]), (70_000, ["2", "1"])] {
@@ -60,6 +61,7 @@ fn a_break_is_bridged_as_far_as_the_backlog_reaches() {
 
 #[test]
 fn either_side_resumes_after_a_restart() {
+    simulate!();
     for options in [["--save", "3600 1"], ["--appendonly", "yes"]] {
         let mut primary = ours(&options);
         let mut replica = replica_of(&primary, &options);
@@ -82,6 +84,7 @@ fn either_side_resumes_after_a_restart() {
 
 #[test]
 fn a_primary_that_has_lost_writes_resyncs_its_replica_fully() {
+    simulate!();
     let mut primary = ours(&[]);
     let replica = replica_of(&primary, &[]);
     primary.save();
@@ -97,6 +100,7 @@ fn a_primary_that_has_lost_writes_resyncs_its_replica_fully() {
 
 #[test]
 fn a_promoted_replica_continues_the_stream_for_siblings_and_its_own_replicas() {
+    simulate!();
     let mut primary = ours(&["--repl-ping-replica-period", "3600"]);
     let (heir, sibling) = (replica_of(&primary, &[]), replica_of(&primary, &[]));
     write(&primary, &[&heir, &sibling]);
@@ -116,6 +120,7 @@ fn a_promoted_replica_continues_the_stream_for_siblings_and_its_own_replicas() {
 
 #[test]
 fn local_writes_on_a_replica_rule_out_a_partial_resync_from_it() {
+    simulate!();
     for local in ["SET local 1", "BLPOP list 0"] {
         let primary = ours(&[]);
         let replica = replica_of(&primary, &["--replica-read-only", "no"]);
@@ -133,6 +138,7 @@ fn local_writes_on_a_replica_rule_out_a_partial_resync_from_it() {
 
 #[test]
 fn reads_on_a_replica_change_nothing() {
+    simulate!();
     let (primary, replica) = pair();
     primary.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET expired 1 PX 1", "PFADD sketch a"]);
     write(&primary, &[&replica]);
@@ -146,6 +152,7 @@ fn reads_on_a_replica_change_nothing() {
 
 #[test]
 fn a_command_that_stopped_replication_has_no_earlier_one_applied_twice() {
+    simulate!();
     let primary = ours(&[]);
     let replica = replica_of(&primary, &["--replica-read-only", "no"]);
     replica.ok("SET list text");
@@ -159,6 +166,7 @@ fn a_command_that_stopped_replication_has_no_earlier_one_applied_twice() {
 
 #[test]
 fn a_writable_replica_expires_its_own_keys_only() {
+    simulate!();
     let primary = ours(&[]);
     let replica = replica_of(&primary, &["--replica-read-only", "no"]);
     replica.run_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET taken-over 1 PX 1"]);
@@ -185,6 +193,7 @@ fn a_writable_replica_expires_its_own_keys_only() {
 
 #[test]
 fn a_stalled_diskless_transfer_holds_up_no_write_and_times_out() {
+    simulate!();
     let primary = ours(&[]);
     let stalled = stall_transfer(&primary);
     assert!(!primary.files().iter().any(|name| name.contains("unfinished")));
@@ -211,6 +220,7 @@ fn stall_transfer(primary: &Server) -> TcpStream {
 
 #[test]
 fn flushall_is_saved_beside_a_stalled_transfer() {
+    simulate!();
     let primary = ours(&["--save", "3600 1", "--repl-timeout", "3600"]);
     let mut stalled = stall_transfer(&primary);
     primary.ok("FLUSHALL ASYNC");
@@ -221,6 +231,7 @@ fn flushall_is_saved_beside_a_stalled_transfer() {
 
 #[test]
 fn a_write_that_needs_a_new_base_ends_a_stalled_transfer() {
+    simulate!();
     let primary = ours(&["--appendfsync", "always", "--repl-timeout", "3600"]);
     let _stalled = stall_transfer(&primary);
     primary.ok("CONFIG SET appendonly yes");
@@ -229,6 +240,7 @@ fn a_write_that_needs_a_new_base_ends_a_stalled_transfer() {
 
 #[test]
 fn the_output_limit_of_a_replica_is_at_least_the_backlog() {
+    simulate!();
     let primary = ours(&["--client-output-buffer-limit", "replica 1mb 0 0", "--repl-backlog-size", "8mb"]);
     let _stalled = stall_transfer(&primary);
     primary.ok("DEBUG POPULATE 40 within 100000");
@@ -240,6 +252,7 @@ fn the_output_limit_of_a_replica_is_at_least_the_backlog() {
 
 #[test]
 fn a_replica_is_known_by_the_host_that_it_announces() {
+    simulate!();
     for (target, host) in
         [(None, "localhost"), (Some("localhost"), "localhost"), (Some("127.0.0.1"), "127.0.0.1")]
     {
@@ -258,6 +271,7 @@ fn a_replica_is_known_by_the_host_that_it_announces() {
 
 #[test]
 fn swapdb_serves_the_old_keys_until_the_new_ones_are_whole() {
+    simulate!();
     let replica = ours(&["--repl-diskless-load", "swapdb"]);
     replica.ok("MSET k old gone 1");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

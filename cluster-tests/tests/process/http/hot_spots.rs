@@ -21,6 +21,7 @@ fn after(words: &[String], field: &str, count: usize) -> String {
 
 #[test]
 fn a_session_ranks_keys_until_its_duration_ends() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     server.ok("SET before 1");
     server.ok("HOTKEYS START METRICS 2 CPU NET COUNT 2");
@@ -68,6 +69,7 @@ fn hotkeys_answers_as_redis_does() {
 
 #[test]
 fn slot_statistics_include_requests_and_memory_when_asked() {
+    simulate!();
     let [server] = join(blank(&[]));
     server.await_reply("SET a 1", "OK");
     server.run("SETRANGE b 100000 x");
@@ -88,6 +90,7 @@ fn rebalance(server: &Server, arguments: &str) -> String {
 
 #[test]
 fn rebalancing_by_memory_halves_the_data() {
+    simulate!();
     let [full, empty] = join(blank(&[]));
     let keys = (0..).map(|n| format!("key:{n}")).filter(|key| Slot::of_key(key.as_bytes()).index() < 200);
     keys.take(100).for_each(|key| _ = full.run(&format!("SETRANGE {key} 10000 x")));
@@ -100,6 +103,7 @@ fn rebalancing_by_memory_halves_the_data() {
 
 #[test]
 fn rebalancing_by_load_names_a_slot_that_is_the_problem() {
+    simulate!();
     let [busy, _idle] = join(blank(&[]));
     let refusal = rebalance(&busy, "--by load --seconds 1");
     assert!(refusal.contains("measure under load"), "{refusal}");

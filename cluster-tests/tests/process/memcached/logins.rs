@@ -10,6 +10,7 @@ const USER: [&str; 2] = ["ACL SETUSER cache on >secret ~* +@all db=1", "RPUSH jo
 
 #[test]
 fn a_login_counts_on_a_port_that_needs_none() {
+    simulate!();
     let server = start(Kind::Standalone, "");
     assert_eq!(set(&mut connect(&server), "auth", "Bearer token"), "STORED");
     assert_eq!(server.run("DEL auth"), "1");
@@ -42,6 +43,7 @@ fn a_login_counts_on_a_port_that_needs_none() {
 
 #[test]
 fn a_node_without_memcached_user_takes_that_of_the_members() {
+    simulate!();
     let nodes = cluster(1, 0, "--memcached-user app");
     nodes[0].ok("ACL SETUSER app on >secret ~app:* +@all");
     nodes[0].ok("ACL SETUSER own on >secret ~own:* +@all");
@@ -59,6 +61,7 @@ fn a_node_without_memcached_user_takes_that_of_the_members() {
 
 #[test]
 fn a_sidecar_refuses_the_login_of_a_user_that_it_does_not_know() {
+    simulate!();
     let nodes = cluster(1, 0, "");
     let entry = sidecar(&nodes[0], "");
     assert_eq!(set(&mut connect(&entry), "auth", "app secret"), "CLIENT_ERROR authentication failure");

@@ -16,6 +16,7 @@ fn assert_reset(client: &mut Connection) {
 
 #[test]
 fn a_hung_primary_gives_misses_and_keeps_a_write_waiting() {
+    simulate!();
     let nodes = cluster(1, 0, LONG_TIMEOUTS);
     let entry = sidecar(&nodes[0], LONG_TIMEOUTS);
     let [mut reader, mut writer] = [(); 2].map(|()| connect(&entry));
@@ -31,6 +32,7 @@ fn a_hung_primary_gives_misses_and_keeps_a_write_waiting() {
 
 #[test]
 fn a_sidecar_gives_misses_until_it_has_joined() {
+    simulate!();
     let mut nodes = cluster(1, 0, "--preset cache");
     nodes[0].kill();
     let entry = start(Kind::Node, &format!("--proxy-only yes --join {} {LONG_TIMEOUTS}", nodes[0].address()));
@@ -52,6 +54,7 @@ fn a_sidecar_gives_misses_until_it_has_joined() {
 
 #[test]
 fn a_silent_delete_that_times_out_resets_its_connection() {
+    simulate!();
     let mut nodes = cluster(1, 0, "");
     let entry = sidecar(&nodes[0], "--proxy-timeout 200");
     nodes[0].kill();
@@ -62,6 +65,7 @@ fn a_silent_delete_that_times_out_resets_its_connection() {
 
 #[test]
 fn a_stopping_node_resets_the_connections_of_silent_writers() {
+    simulate!();
     let nodes = cluster(1, 0, "");
     for server in [&start(Kind::Standalone, ""), &sidecar(&nodes[0], ""), &nodes[0]] {
         let worker = &mut connect(server);

@@ -53,6 +53,7 @@ fn check(server: &Server, policy: &str) {
 
 #[test]
 fn it_survives_the_log_a_snapshot_a_resync_migrate_and_restore() {
+    simulate!();
     for policy in POLICIES {
         let mut server = logging(&options(policy));
         fill(&server, policy);
@@ -84,6 +85,7 @@ fn it_survives_the_log_a_snapshot_a_resync_migrate_and_restore() {
 /// In the fixture, the base has the history of the first key, and only the history file has that of the second.
 #[test]
 fn the_first_files_with_history_load() {
+    simulate!();
     let mut server = logging(&options("allkeys-lfu"));
     server.kill();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/fixtures/history-v1");
@@ -97,6 +99,7 @@ fn the_first_files_with_history_load() {
 
 #[test]
 fn it_survives_a_resync_and_slot_migrations_in_a_cluster() {
+    simulate!();
     let [source, target, replica] = join(blank(&options("allkeys-lfu")));
     fill(&source, "allkeys-lfu");
     replica.replicate(&source);

@@ -35,6 +35,7 @@ fn assert_refused(dir: &Path, options: &str, reason: &str) {
 
 #[test]
 fn each_appendfilename_has_its_own_log() {
+    simulate!();
     let (dir, names) = (TempDir::new().unwrap(), ["appendonly", "shop", "forum"]);
     let options = |name| format!("--appendonly yes --appendfilename {name}.aof --dbfilename {name}.rdb");
     let redis = dir.path().join("appendonlydir/shop.aof2.1.incr.aof");
@@ -57,6 +58,7 @@ fn each_appendfilename_has_its_own_log() {
 
 #[test]
 fn a_neighbour_neither_retires_nor_replaces_the_log_of_a_stopped_server() {
+    simulate!();
     let mut queue = logging(&["--dbfilename", "queue.rdb"]);
     queue.ok("SET job 1");
     queue.stop();
@@ -73,6 +75,7 @@ fn a_neighbour_neither_retires_nor_replaces_the_log_of_a_stopped_server() {
 
 #[test]
 fn an_unmarked_log_belongs_to_the_first_server_that_loads_it() {
+    simulate!();
     let dir = TempDir::new().unwrap();
     copy_directory(UNMARKED_LOG, &dir.path().join("appendonlydir"));
     start_in(dir.path(), "--dbfilename cache.rdb").ok("SAVE");
@@ -84,6 +87,7 @@ fn an_unmarked_log_belongs_to_the_first_server_that_loads_it() {
 
 #[test]
 fn two_running_servers_never_write_one_file() {
+    // Real time: it compares process IDs.
     let dir = TempDir::new().unwrap();
     let (dir, pidfile) = (dir.path(), dir.path().join("pid"));
     let mut first = start_in(dir, &format!("--save 900 1 --pidfile {}", pidfile.display()));
@@ -103,6 +107,7 @@ fn two_running_servers_never_write_one_file() {
 
 #[test]
 fn links_stay_and_their_targets_get_the_data() {
+    simulate!();
     let [dir, volume] = [(); 2].map(|()| TempDir::new().unwrap());
     let (dir, volume) = (dir.path(), volume.path().join("mounted"));
     let links = ["appendonlydir", "dump.rdb"];
@@ -120,6 +125,7 @@ fn links_stay_and_their_targets_get_the_data() {
 
 #[test]
 fn another_spelling_of_dir_keeps_the_log_in_place() {
+    simulate!();
     let server = logging(&["--enable-protected-configs", "yes"]);
     symlink(".", server.dir().join("alias")).unwrap();
     server.ok(&format!("CONFIG SET dir {}/alias", server.dir().display()));
@@ -129,6 +135,7 @@ fn another_spelling_of_dir_keeps_the_log_in_place() {
 
 #[test]
 fn an_append_only_file_of_redis_may_use_renamed_commands() {
+    simulate!();
     let (dir, mut file) = (TempDir::new().unwrap(), String::new());
     for line in ["SET a 1", "begin", "wipe", "MSET b 1 c 1", "EXEC", "DEL c"] {
         file += &format!("*{}\r\n", line.split(' ').count());

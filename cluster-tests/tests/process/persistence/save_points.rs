@@ -17,6 +17,7 @@ fn has_stale_key(server: &Server) -> bool {
 
 #[test]
 fn resetting_statistics_keeps_the_unsaved_changes() {
+    simulate!();
     let server = Server::standalone(SERVER, RARE_SAVES);
     server.run_all(&["SET a 1", "SAVE", "SET stale 1", "CONFIG RESETSTAT"]);
     assert_eq!(server.info("rdb_changes_since_last_save"), "1");
@@ -26,6 +27,7 @@ fn resetting_statistics_keeps_the_unsaved_changes() {
 
 #[test]
 fn flushall_is_saved_before_its_reply() {
+    simulate!();
     let mut server = Server::standalone(SERVER, RARE_SAVES);
     for (requests, replies) in [
         ("FLUSHALL", "+OK"),
@@ -45,6 +47,7 @@ fn flushall_is_saved_before_its_reply() {
 
 #[test]
 fn replicas_save_a_flushall() {
+    simulate!();
     let standalone = [(); 2].map(|()| Server::standalone(SERVER, RARE_SAVES));
     standalone[1].follow(&standalone[0]);
     for [primary, replica] in [standalone, shard(RARE_SAVES)] {

@@ -37,7 +37,7 @@ fn field<'a>(info: &'a str, name: &str) -> &'a str {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).expect(name)
 }
 
-/// INFO once the field has the value. A member of a busy machine can miss its timeout.
+/// INFO once the field has the value.
 fn await_info(client: &mut Connection, name: &str, value: &str) -> String {
     let mut info = String::new();
     eventually(&format!("{name} is {value}"), || {
@@ -53,6 +53,7 @@ fn await_blocked(client: &mut Connection, name: &str) {
 
 #[test]
 fn every_entry_node_lists_each_client_once() {
+    simulate!();
     let nodes = one_shard();
     let (mut worker, worker_id) = named(&nodes[0], "worker");
     let (mut subscriber, _) = named(&nodes[1], "subscriber");
@@ -90,6 +91,7 @@ fn every_entry_node_lists_each_client_once() {
 
 #[test]
 fn clients_of_other_entry_nodes_are_unblocked_and_killed() {
+    simulate!();
     let nodes = one_shard();
     let (mut worker, id) = named(&nodes[1], "worker");
     let admin = &mut named(&nodes[2], "admin").0;
@@ -126,6 +128,7 @@ fn clients_of_other_entry_nodes_are_unblocked_and_killed() {
 
 #[test]
 fn invalidations_are_redirected_to_any_entry_node() {
+    simulate!();
     let nodes = two_shards(&[]);
     let writer = &mut nodes[1].connect_proxy();
     let protocols =
@@ -167,6 +170,7 @@ fn invalidations_are_redirected_to_any_entry_node() {
 
 #[test]
 fn a_target_drops_its_cache_after_a_lost_link_or_primary() {
+    simulate!();
     let mut nodes = one_shard();
     let cache = &mut nodes[1].connect_proxy();
     let (mut target, id) = named(&nodes[2], "target");
@@ -189,6 +193,7 @@ fn a_target_drops_its_cache_after_a_lost_link_or_primary() {
 
 #[test]
 fn info_describes_all_shards() {
+    simulate!();
     let nodes = two_shards(&["--maxmemory", "1gb", "--cluster-databases", "4"]);
     let client = &mut nodes[0].connect_proxy();
     run_all(client, "SET a 1 EX 10000; SET d 1 EX 10000; SET b 1234 EX 40000; SET c 1234; GET a; GET b");
@@ -223,6 +228,7 @@ fn info_describes_all_shards() {
 
 #[test]
 fn a_member_that_is_down_is_left_out_and_returns_with_new_ids() {
+    simulate!();
     let mut nodes = form([(); 3].map(|()| start(&[])), 3, 0);
     let [(mut admin, first), (_other, second), (_lost, third)] =
         nodes.each_ref().map(|node| named(node, "app"));
@@ -233,7 +239,7 @@ fn a_member_that_is_down_is_left_out_and_returns_with_new_ids() {
         assert_eq!(run(&mut admin, &format!("CLIENT UNBLOCK {third}; CLIENT KILL ID {third}")), "0; 0");
         assert_eq!(run(&mut admin, &format!("CLIENT TRACKING ON REDIRECT {second}")), "OK");
         assert_eq!(field(&await_info(&mut admin, "proxy_missing_shards", "1"), "connected_clients"), "2");
-        assert!(began.elapsed() < Duration::from_secs(15), "a command waited for proxy-timeout");
+        assert!(began.elapsed() < Duration::from_secs(5), "a command waited for proxy-timeout");
     }
     nodes[2].restart();
     let (_new, fourth) = named(&nodes[2], "new");

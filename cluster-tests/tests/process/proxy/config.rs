@@ -28,6 +28,7 @@ fn log_index(node: &Server) -> u64 {
 
 #[test]
 fn changes_reach_members_that_were_down_restart_or_join() {
+    simulate!();
     let mut nodes = one_shard(&["--timeout", "500"]);
     let client = &mut nodes[0].connect_proxy();
     nodes[2].stop();
@@ -68,6 +69,7 @@ fn changes_reach_members_that_were_down_restart_or_join() {
 
 #[test]
 fn a_transaction_changes_every_shard_unless_it_is_aborted() {
+    simulate!();
     let nodes = two_shards(&["--proxy-split-transactions", "yes"]);
     let client = &mut nodes[1].connect_proxy();
     let changes = format!("CONFIG SET timeout 700; CONFIG SET cluster-replicas 1; {LOAD}");
@@ -92,6 +94,7 @@ fn a_transaction_changes_every_shard_unless_it_is_aborted() {
 
 #[test]
 fn a_flush_holds_on_a_member_that_missed_it() {
+    simulate!();
     let nodes = one_shard(&["--proxy-timeout", "5000"]);
     let client = &mut nodes[2].connect_proxy();
     assert_eq!(run(client, LOAD), SHA);
@@ -104,6 +107,7 @@ fn a_flush_holds_on_a_member_that_missed_it() {
 
 #[test]
 fn repeats_and_scripts_above_the_limit_cost_no_log_entry() {
+    simulate!();
     const ROUNDS: u64 = 30;
     let mut nodes = two_shards(&[]);
     let client = &mut nodes[0].connect_proxy();
@@ -125,6 +129,7 @@ fn repeats_and_scripts_above_the_limit_cost_no_log_entry() {
 
 #[test]
 fn without_a_majority_only_a_repeat_is_acknowledged() {
+    simulate!();
     let mut nodes = one_shard(&["--cluster-writes-when-cut-off", "yes"]);
     let client = &mut nodes[0].connect_proxy();
     let repeat = format!("CONFIG SET timeout 700; {LOAD}");
@@ -136,6 +141,7 @@ fn without_a_majority_only_a_repeat_is_acknowledged() {
 
 #[test]
 fn shared_persistence_applies_before_the_data_is_loaded() {
+    simulate!();
     for (options, change) in [
         (["--appendonly", "no"], "appendonly yes appendfsync always"),
         (["--appendonly", "yes"], "appendonly no save \"900 1\""),
@@ -155,6 +161,7 @@ fn shared_persistence_applies_before_the_data_is_loaded() {
 
 #[test]
 fn a_value_that_one_member_refuses_holds_back_no_other() {
+    simulate!();
     let [node] = form([start(&[])], 1, 0);
     let new = start(&["--database-reserved-memory", "0 2gb"]);
     run_all(&mut node.connect_proxy(), "CONFIG SET maxmemory 1gb timeout 700");
@@ -166,6 +173,7 @@ fn a_value_that_one_member_refuses_holds_back_no_other() {
 
 #[test]
 fn a_password_holds_everywhere_and_is_stored_only_as_a_hash() {
+    simulate!();
     const PASSWORD: &str = "correct-horse";
     let mut nodes = one_shard(&[]);
     let client = &mut nodes[0].connect_proxy();
@@ -191,6 +199,7 @@ fn a_password_holds_everywhere_and_is_stored_only_as_a_hash() {
 
 #[test]
 fn users_change_as_on_one_server() {
+    simulate!();
     let nodes = two_shards(&[]);
     let mut clients = nodes.each_ref().map(Server::connect_proxy);
     for n in 0..10 {
@@ -201,6 +210,7 @@ fn users_change_as_on_one_server() {
 
 #[test]
 fn nothing_is_stored_before_cluster_version_5() {
+    simulate!();
     let nodes = two_shards(&["--cluster-max-version", "4"]);
     assert_eq!(
         run(&mut nodes[0].connect_proxy(), &format!("CONFIG SET timeout 700; {LOAD}")),

@@ -33,6 +33,7 @@ fn assert_needs_password(node: &Server) {
 
 #[test]
 fn a_user_edited_at_a_proxy_only_node_keeps_the_members_password() {
+    simulate!();
     for connect in [Server::connect_proxy, Server::connect] {
         let nodes = two_shards(&SECRET);
         let entry = sidecar(&nodes);
@@ -47,6 +48,7 @@ fn a_user_edited_at_a_proxy_only_node_keeps_the_members_password() {
 
 #[test]
 fn a_user_that_only_the_members_define_keeps_its_rules() {
+    simulate!();
     let user = ["--user", "app", "on", ">pw", "~a", "+get"];
     let nodes = two_shards(&[&SECRET[..], &user].concat());
     let entry = sidecar(&nodes);
@@ -59,6 +61,7 @@ fn a_user_that_only_the_members_define_keeps_its_rules() {
 
 #[test]
 fn a_password_set_at_a_proxy_only_node_keeps_the_members_permissions() {
+    simulate!();
     let user = ["--user", "default", "on", "nopass", "~*", "&*", "+@all", "-flushall"];
     let nodes = two_shards(&[&SECRET[..], &user].concat());
     let entry = sidecar(&nodes);
@@ -73,6 +76,7 @@ fn a_password_set_at_a_proxy_only_node_keeps_the_members_permissions() {
 
 #[test]
 fn a_user_edited_at_an_open_member_keeps_the_password_of_a_replica() {
+    simulate!();
     let nodes = form([(); 2].map(|()| start(&SECRET)), 1, 1);
     let mut admin = require_password(&nodes[1]);
     nodes[0].ok("ACL SETUSER default -flushall");
@@ -84,6 +88,7 @@ fn a_user_edited_at_an_open_member_keeps_the_password_of_a_replica() {
 
 #[test]
 fn an_edit_is_refused_if_its_result_differs_between_members() {
+    simulate!();
     let nodes = two_shards(&SECRET);
     let [mut first, mut second] = nodes.each_ref().map(require_password);
     run_all(&mut first, "CONFIG SET requirepass other");
@@ -100,6 +105,7 @@ fn an_edit_is_refused_if_its_result_differs_between_members() {
 
 #[test]
 fn an_open_member_shares_no_default_user_while_another_is_silent() {
+    simulate!();
     let options = [&SECRET[..], &["--cluster-failover-timeout", "30000"]].concat();
     let nodes = form([(); 3].map(|()| start(&options)), 3, 0);
     require_password(&nodes[2]);
@@ -112,6 +118,7 @@ fn an_open_member_shares_no_default_user_while_another_is_silent() {
 
 #[test]
 fn an_edit_at_a_proxy_only_node_keeps_its_own_password() {
+    simulate!();
     let user = ["--user", "default", "on", "nopass", "~*", "&*", "+@all", "-flushall"];
     let nodes = two_shards(&[&SECRET[..], &user].concat());
     let entry = sidecar(&nodes);
@@ -124,6 +131,7 @@ fn an_edit_at_a_proxy_only_node_keeps_its_own_password() {
 
 #[test]
 fn a_password_that_cannot_be_shared_is_set_nowhere() {
+    simulate!();
     let node = |rule| start(&["--user", "default", "on", "nopass", "~*", "&*", "+@all", rule]);
     let nodes = form([node("-flushall"), node("-flushdb")], 2, 0);
     let reply = run(&mut nodes[0].connect_proxy(), "CONFIG SET requirepass pw");
@@ -143,6 +151,7 @@ fn limits(node: &Server) -> String {
 
 #[test]
 fn setting_one_class_of_limits_keeps_the_members_other_classes() {
+    simulate!();
     let mut nodes =
         two_shards(&[&SECRET[..], &["--client-output-buffer-limit", "normal 50000000 0 0"]].concat());
     let entry = sidecar(&nodes);
@@ -160,6 +169,7 @@ fn setting_one_class_of_limits_keeps_the_members_other_classes() {
 
 #[test]
 fn concurrent_changes_to_different_classes_are_all_stored() {
+    simulate!();
     let nodes = two_shards(&[]);
     for bytes in 50_000_000..50_000_020 {
         let parts = ["normal", "pubsub"].map(|class| format!("{class} {bytes} 0 0"));

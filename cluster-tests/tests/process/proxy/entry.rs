@@ -39,6 +39,7 @@ pub(super) fn subscribe(node: &Server) -> Connection {
 
 #[test]
 fn it_serves_as_any_proxy_port_and_is_hidden_from_cluster_clients() {
+    simulate!();
     let nodes = two_shards(&[]);
     let other = &mut nodes[1].connect_proxy();
     run_all(other, "CONFIG SET timeout 900 appendonly yes; ACL SETUSER app on >pw ~a +get");
@@ -64,8 +65,11 @@ fn it_serves_as_any_proxy_port_and_is_hidden_from_cluster_clients() {
     for view in ["NODES", "SHARDS", "SLOTS"] {
         assert!(!nodes[0].run(&format!("CLUSTER {view}")).contains(&id), "{view}");
     }
-    let sentinels = run(&mut nodes[0].connect_sentinel(), "SENTINEL SENTINELS mymaster");
-    assert!(sentinels.contains(&nodes[1].id()) && !sentinels.contains(&id), "{sentinels}");
+    eventually("the other member is a Sentinel", || {
+        let sentinels = run(&mut nodes[0].connect_sentinel(), "SENTINEL SENTINELS mymaster");
+        assert!(!sentinels.contains(&id), "{sentinels}");
+        sentinels.contains(&nodes[1].id())
+    });
     nodes[0].refuses(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {id}"), "Unknown node");
     entry.refuses(&format!("CLUSTER REPLICATE {}", nodes[0].id()), "proxy-only");
     entry.refuses("CLUSTER RESET", "proxy-only");
@@ -75,6 +79,7 @@ fn it_serves_as_any_proxy_port_and_is_hidden_from_cluster_clients() {
 
 #[test]
 fn its_connections_outlive_the_primary() {
+    simulate!();
     for shape in [Shape::Single(3), ONE_SHARD] {
         let mut nodes = Cluster::start(SERVER, shape, &["--cluster-durability", "insync"]);
         let entry = sidecar(&nodes, &[]);
@@ -93,6 +98,7 @@ fn its_connections_outlive_the_primary() {
 
 #[test]
 fn a_new_primary_waits_for_its_subscribers_after_a_failure() {
+    simulate!();
     let options =
         ["--cluster-failover-timeout", "5000", "--cluster-node-timeout", "60000", "--proxy-timeout", "50000"];
     let mut nodes = Cluster::start(SERVER, Shape::Single(3), &options);
@@ -115,6 +121,7 @@ fn a_new_primary_waits_for_its_subscribers_after_a_failure() {
 
 #[test]
 fn it_leaves_restarts_and_is_forgotten_without_an_operator() {
+    simulate!();
     let nodes = lone_primary(&["--cluster-node-timeout", "600000"]);
     let member = &nodes[0];
     let mut entry = sidecar(&nodes, &[]);
@@ -140,6 +147,7 @@ fn it_leaves_restarts_and_is_forgotten_without_an_operator() {
 
 #[test]
 fn after_a_long_pause_it_rejoins_and_disconnects_only_subscribers() {
+    simulate!();
     let nodes = lone_primary(&[]);
     let member = &nodes[0];
     let entry = sidecar(&nodes, &[]);
@@ -164,6 +172,7 @@ fn after_a_long_pause_it_rejoins_and_disconnects_only_subscribers() {
 
 #[test]
 fn it_waits_for_a_cluster_of_version_5_and_never_founds_one() {
+    simulate!();
     let mut seeds = [Server::stopped(Kind::Node, SERVER, &["--cluster-max-version", "4"])];
     let entry = Server::proxy_only(SERVER, &seeds, &["--cluster-layout", "single", "--proxy-timeout", "100"]);
     await_join_error(&entry, "connection refused");
@@ -193,6 +202,7 @@ fn it_waits_for_a_cluster_of_version_5_and_never_founds_one() {
 
 #[test]
 fn a_wrong_configuration_is_named() {
+    simulate!();
     let secret = "--cluster-secret a-secret-of-the-test";
     let nodes = lone_primary(&Vec::from_iter(secret.split(' ').chain(["--cluster-databases", "4"])));
     for (options, error) in [
@@ -212,6 +222,7 @@ fn a_wrong_configuration_is_named() {
 
 #[test]
 fn it_follows_a_forced_recovery() {
+    simulate!();
     let mut nodes = Cluster::start(SERVER, ONE_SHARD, &["--cluster-durability", "insync"]);
     let entry = sidecar(&nodes[..1], &[]);
     let client = &mut entry.connect_proxy();
@@ -227,6 +238,7 @@ fn it_follows_a_forced_recovery() {
 
 #[test]
 fn it_follows_a_cluster_whose_only_voter_is_replaced() {
+    simulate!();
     let nodes = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 1 }, &[]);
     let entry = sidecar(&nodes[..1], &[]);
     nodes.fail_over(1);
@@ -238,6 +250,7 @@ fn it_follows_a_cluster_whose_only_voter_is_replaced() {
 
 #[test]
 fn it_lets_a_lost_cluster_be_founded_again_and_joins_that() {
+    simulate!();
     let mut nodes = Cluster::start(SERVER, Shape::Single(2), &[]);
     let entry = sidecar(&nodes, &[]);
     let client = &mut entry.connect_proxy();

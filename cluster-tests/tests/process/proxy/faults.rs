@@ -34,6 +34,7 @@ fn write_during(client: &mut Connection, events: impl FnOnce() + Send) {
 
 #[test]
 fn a_migration_shows_in_no_reply() {
+    simulate!();
     let nodes = two_shards(&[]);
     let [mut client, mut worker, mut subscriber] = [(); 3].map(|()| nodes[0].connect_proxy());
     let keys: BTreeSet<_> = (0..300).flat_map(|n| [format!("{{b}}{n}"), format!("key{n}")]).collect();
@@ -60,6 +61,7 @@ fn a_migration_shows_in_no_reply() {
 
 #[test]
 fn a_connection_outlives_planned_and_unplanned_failovers() {
+    simulate!();
     let mut nodes = form([(); 3].map(|()| start(&["--cluster-durability", "insync"])), 1, 1);
     let [mut client, mut worker, mut subscriber, mut cache] = [(); 4].map(|()| nodes[2].connect_proxy());
     run_all(&mut subscriber, "SUBSCRIBE news");
@@ -101,6 +103,7 @@ fn a_connection_outlives_planned_and_unplanned_failovers() {
 
 #[test]
 fn a_client_that_blocks_or_stops_reading_delays_nobody() {
+    simulate!();
     let nodes = two_shards(&[]);
     let [mut client, mut stalled, mut worker] = [(); 3].map(|()| nodes[0].connect_proxy());
     client.run_words(&["SET", "a", &"x".repeat(1 << 20)]);
@@ -124,6 +127,7 @@ fn a_client_that_blocks_or_stops_reading_delays_nobody() {
 
 #[test]
 fn a_link_needs_the_member_key_and_cluster_version_4() {
+    simulate!();
     let nodes = two_shards(&["--cluster-max-version", "3"]);
     assert!(run(&mut nodes[0].connect_proxy(), "GET a").contains("needs cluster version 4"));
 
@@ -142,6 +146,7 @@ fn a_link_needs_the_member_key_and_cluster_version_4() {
 
 #[test]
 fn a_node_without_a_cluster_sends_its_clients_away() {
+    simulate!();
     let node = start(&["--proxy-timeout", "100"]);
     let mut client = node.connect_proxy();
     assert!(run(&mut client, "GET a").starts_with("CLUSTERDOWN"));
@@ -150,6 +155,7 @@ fn a_node_without_a_cluster_sends_its_clients_away() {
 
 #[test]
 fn a_removed_node_of_the_single_layout_sends_clients_of_several_slots_away() {
+    simulate!();
     let nodes = Cluster::start(SERVER, Shape::Single(2), &[]);
     let mut client = nodes[1].connect_proxy();
     crate::subcommands::succeed(&format!("remove {} {}", nodes[0].address(), nodes[1].address()));
@@ -161,6 +167,7 @@ fn a_removed_node_of_the_single_layout_sends_clients_of_several_slots_away() {
 
 #[test]
 fn a_removed_node_keeps_no_client_that_only_listens() {
+    simulate!();
     let nodes = Cluster::start(SERVER, Shape::Single(2), &[]);
     let listen = |commands| {
         let mut client = nodes[1].connect_proxy();

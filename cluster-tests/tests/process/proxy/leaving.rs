@@ -15,6 +15,7 @@ fn repeat(mut client: Connection, command: &str) -> usize {
 
 #[test]
 fn a_stopping_node_answers_every_request_that_has_run() {
+    simulate!();
     let mut nodes = trio(&[]);
     let observer = &mut nodes[2].connect_proxy();
     for stopped in [1, 0] {
@@ -44,6 +45,7 @@ fn a_stopping_node_answers_every_request_that_has_run() {
 
 #[test]
 fn a_draining_node_refuses_connections_and_lets_a_transaction_end() {
+    simulate!();
     let mut nodes = trio(&[]);
     let [mut client, mut idle, mut stuck] = [(); 3].map(|()| nodes[1].connect_proxy());
     run_all(&mut client, "WATCH a; MULTI; INCR a");
@@ -59,6 +61,7 @@ fn a_draining_node_refuses_connections_and_lets_a_transaction_end() {
 
 #[test]
 fn a_node_serves_during_the_drain_delay_until_a_second_signal() {
+    simulate!();
     let mut nodes = trio(&["--proxy-drain-delay", "3600000"]);
     nodes[1].signal("TERM");
     eventually("it has the signal", || nodes[1].log().contains("Received SIGTERM"));
@@ -68,6 +71,7 @@ fn a_node_serves_during_the_drain_delay_until_a_second_signal() {
 
 #[test]
 fn the_requests_of_a_client_that_leaves_run_as_on_one_server() {
+    simulate!();
     let nodes = trio(&[]);
     let mut sent = 0;
     thread::scope(|scope| {
@@ -88,7 +92,8 @@ fn the_requests_of_a_client_that_leaves_run_as_on_one_server() {
 
 #[test]
 fn the_requests_of_a_client_that_leaves_during_an_outage_do_not_run_later() {
-    let mut nodes = trio(&["--cluster-failover-timeout", "5000"]);
+    simulate!();
+    let mut nodes = trio(&[]);
     nodes[0].kill();
     for request in ["SET a old", "BLPOP jobs 0"] {
         nodes[1].connect_proxy().send_line(request);

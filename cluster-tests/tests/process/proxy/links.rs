@@ -25,6 +25,7 @@ impl Shaper for Counter {
 
 #[test]
 fn a_message_crosses_once_for_all_subscribers_of_an_entry_node() {
+    simulate!();
     const SIZE: usize = 400_000;
     let sent = Arc::new(AtomicUsize::new(0));
     let mut relays = Vec::new();
@@ -80,6 +81,7 @@ fn while_publishing(node: &Server, listen: impl FnOnce() + Send) {
 
 #[test]
 fn a_message_never_lands_inside_a_reply() {
+    simulate!();
     let nodes = Cluster::start(SERVER, Shape::Single(1), &["--io-threads", "3"]);
     let entry = sidecar(&nodes, &[]);
     let value = "v".repeat(300_000);
@@ -101,6 +103,7 @@ fn a_message_never_lands_inside_a_reply() {
 
 #[test]
 fn a_subscriber_keeps_its_link_when_it_stops_tracking_keys() {
+    simulate!();
     let nodes = Cluster::start(SERVER, Shape::Single(1), &[]);
     let entry = sidecar(&nodes, &[]);
     while_publishing(&nodes[0], || {
@@ -124,6 +127,7 @@ fn a_subscriber_keeps_its_link_when_it_stops_tracking_keys() {
 
 #[test]
 fn a_slow_subscriber_meets_its_own_limit_and_delays_no_other() {
+    simulate!();
     let nodes = Cluster::start(SERVER, Shape::Single(1), &[]);
     let entry = sidecar(&nodes, &["--client-output-buffer-limit", "pubsub 2mb 0 0"]);
     let [mut fast, _slow] = [(); 2].map(|()| subscribe(&entry));
@@ -141,6 +145,7 @@ fn a_slow_subscriber_meets_its_own_limit_and_delays_no_other() {
 
 #[test]
 fn the_threads_of_a_large_machine_share_their_links() {
+    simulate!();
     const THREADS: usize = 200;
     let mut nodes = lone_primary(&[]);
     let entry = sidecar(&nodes, &["--io-threads", &THREADS.to_string()]);

@@ -48,6 +48,7 @@ fn await_push(client: &mut Connection, name: &str) -> String {
 
 #[test]
 fn wrong_requests_name_their_cause() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let client = &mut server.connect();
     assert!(run(client, "CLIENT MAINT_NOTIFICATIONS ON").contains("RESP3"));
@@ -61,6 +62,7 @@ fn wrong_requests_name_their_cause() {
 
 #[test]
 fn a_failover_is_announced_while_a_request_waits_and_only_to_subscribers() {
+    simulate!();
     let nodes = trio(&[]);
     let mut quiet = subscribe(nodes[2].connect_proxy());
     confirm(&mut quiet, "CLIENT MAINT_NOTIFICATIONS OFF");
@@ -88,7 +90,8 @@ fn a_failover_is_announced_while_a_request_waits_and_only_to_subscribers() {
 
 #[test]
 fn a_crash_is_announced_before_the_delayed_reply() {
-    let mut nodes = trio(&["--cluster-failover-timeout", "2000"]);
+    simulate!();
+    let mut nodes = trio(&[]);
     let mut client = subscribe(nodes[2].connect_proxy());
     // Ends any period that the cluster's formation has begun.
     nodes.fail_over(1);
@@ -105,6 +108,7 @@ fn a_crash_is_announced_before_the_delayed_reply() {
 
 #[test]
 fn a_migration_names_its_slots_and_their_new_owner_on_the_data_port() {
+    simulate!();
     let [source, target] = two_shards(&[]);
     let mut direct = subscribe(source.connect());
     let mut proxied = subscribe(target.connect_proxy());
@@ -113,7 +117,7 @@ fn a_migration_names_its_slots_and_their_new_owner_on_the_data_port() {
     });
     source.start_migration(10..=20, &target);
     assert_eq!(await_push(&mut direct, "SMIGRATING"), "10-20");
-    // On a slow machine, the first periods end before the slots have moved.
+    // The first periods may end before the slots have moved.
     let moves =
         std::iter::repeat_with(|| await_push(&mut direct, "SMIGRATED")).find(|moves| !moves.is_empty());
     assert_eq!(moves, Some(format!("{} {} 10-20", source.address(), target.address())));
@@ -130,6 +134,7 @@ fn a_migration_names_its_slots_and_their_new_owner_on_the_data_port() {
 
 #[test]
 fn a_draining_node_names_its_balancer_only_to_clients_that_move_safely() {
+    simulate!();
     let mut node = start(&["--proxy-balancer", "cache.example:6380"]);
     let moved = [
         (subscribe(node.connect_proxy()), "2 cache.example:6380"),
@@ -152,6 +157,7 @@ fn a_draining_node_names_its_balancer_only_to_clients_that_move_safely() {
 
 #[test]
 fn no_client_is_moved_without_a_balancer() {
+    simulate!();
     let mut node = start(&[]);
     let clients =
         [subscribe(node.connect_proxy()), subscribe_as(node.connect_proxy(), "redis-py", "internal-ip")];

@@ -51,6 +51,7 @@ fn check_during(
 
 #[test]
 fn the_single_layout_has_one_order_through_failovers() {
+    simulate!();
     let mut nodes = trio(&[]);
     let publisher = &mut nodes[2].connect_proxy();
     let mut subscribers = [1, 2].map(|index| subscribe(nodes[index].connect_proxy()));
@@ -74,6 +75,7 @@ fn the_single_layout_has_one_order_through_failovers() {
 
 #[test]
 fn a_connection_has_one_order_across_shards() {
+    simulate!();
     let nodes = two_shards(&[]);
     let mut subscribers =
         [nodes[0].connect_proxy(), nodes[1].connect_proxy(), nodes[1].connect()].map(subscribe);
@@ -82,6 +84,7 @@ fn a_connection_has_one_order_across_shards() {
 
 #[test]
 fn a_large_message_is_delivered_or_refused() {
+    simulate!();
     let large = "x".repeat(17 << 20);
     let unlimited = ["--client-output-buffer-limit", "pubsub 0 0 0"];
     let check = |entry: &Server, other: &Server| {

@@ -9,6 +9,7 @@ use crate::SERVER;
 
 #[test]
 fn blocked_clients_keep_their_order_and_their_place_in_a_stream() {
+    simulate!();
     let nodes = trio(&[]);
     let mut writer = nodes[2].connect_proxy();
     let commands = ["BLPOP other jobs 0"; 6].into_iter().chain(["XREAD BLOCK 0 STREAMS other log $ $"]);
@@ -32,6 +33,7 @@ fn blocked_clients_keep_their_order_and_their_place_in_a_stream() {
 
 #[test]
 fn failovers_restart_no_timeout() {
+    simulate!();
     let nodes = trio(&[]);
     let began = Instant::now();
     let waits = [("BLPOP jobs 4", "nil"), ("XREAD BLOCK 4000 STREAMS log $", "nil"), ("WAIT 3 4000", "")];
@@ -48,13 +50,18 @@ fn failovers_restart_no_timeout() {
             break;
         }
         nodes.fail_over(round % 2);
+        std::thread::sleep(Duration::from_millis(200));
     }
-    assert!(waiters.into_iter().all(|waiter| waiter.join().unwrap() >= Duration::from_millis(3900)));
+    for waiter in waiters {
+        let waited = waiter.join().unwrap();
+        assert!((3900..4500).contains(&waited.as_millis()), "{waited:?}");
+    }
 }
 
 #[test]
 fn a_new_primary_runs_the_writes_that_it_held_before_it_hands_over() {
-    let nodes = trio(&["--cluster-failover-timeout", "2000"]);
+    simulate!();
+    let nodes = trio(&[]);
     let entry = Server::proxy_only(SERVER, &nodes, &[]);
     entry.await_ready();
     // The next primary holds writes for the failover timeout, because this entry node does not answer.
@@ -72,6 +79,7 @@ fn a_new_primary_runs_the_writes_that_it_held_before_it_hands_over() {
 
 #[test]
 fn wait_counts_replicas_unless_a_failover_may_have_lost_the_write() {
+    simulate!();
     let mut nodes = trio(&[]);
     let [mut client, mut durable] = [(); 2].map(|()| nodes[2].connect_proxy());
     run_all(&mut client, "CLIENT DURABILITY async; SET a 1");
@@ -86,6 +94,7 @@ fn wait_counts_replicas_unless_a_failover_may_have_lost_the_write() {
 
 #[test]
 fn a_watch_outlasts_planned_failovers_and_misses_no_change() {
+    simulate!();
     let nodes = trio(&[]);
     let mut writer = nodes[0].connect_proxy();
     let keys = ["untouched", "before", "between", "after"];
@@ -106,6 +115,7 @@ fn a_watch_outlasts_planned_failovers_and_misses_no_change() {
 
 #[test]
 fn a_new_primary_does_not_wait_for_a_client_that_stops_reading() {
+    simulate!();
     let nodes = trio(&[]);
     let mut stalled = nodes[2].connect_proxy();
     run_all(&mut stalled, "SETRANGE large 1000000 x; WATCH a");
@@ -119,6 +129,7 @@ fn a_new_primary_does_not_wait_for_a_client_that_stops_reading() {
 
 #[test]
 fn an_error_of_a_script_is_no_refusal() {
+    simulate!();
     let nodes = two_shards(&[]);
     let client = &mut nodes[0].connect_proxy();
     // The loop outlasts a time slice.

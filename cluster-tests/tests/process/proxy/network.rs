@@ -102,7 +102,6 @@ impl Network {
             .expect("a port is free");
             node.add_listeners();
             node.add_options(&["--cluster-announce-bus-port", &relay.address().port().to_string()]);
-            node.add_options(&["--cluster-failover-timeout", "2000", "--proxy-timeout", "30000"]);
             node.add_options(&["--cluster-durability", "insync", "--notify-keyspace-events", "KA"]);
             node.add_options(options);
             relays.push(relay);

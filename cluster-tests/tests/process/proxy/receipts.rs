@@ -69,9 +69,10 @@ fn every_request_runs_once(shape: Shape, lost: Traffic) -> [u64; 3] {
         ("RPUSH {b}jobs 1 2", "2"),
         ("XADD {b}stream 2 f v", "2-0"),
     ];
-    // A replica must stay in sync while its stream is held, also on a busy machine.
-    let timeout = if lost == Traffic::Replication { "5000" } else { "2000" };
-    let mut network = Network::start(shape, &["--cluster-failover-timeout", timeout]);
+    // A replica must stay in sync while its stream is held.
+    let options: &[&str] =
+        if lost == Traffic::Replication { &["--cluster-failover-timeout", "2000"] } else { &[] };
+    let mut network = Network::start(shape, options);
     let mut observer =
         network.client("MSET b old c text {a}x 1 {b}x 1 {c}x 1; RPUSH {b}ready 1 2; XADD {b}stream 1 f v");
     let mut subscriber = network.client("SUBSCRIBE news");
@@ -118,6 +119,7 @@ fn every_request_runs_once(shape: Shape, lost: Traffic) -> [u64; 3] {
 
 #[test]
 fn lost_replies_are_recovered() {
+    simulate!();
     for shape in [Shape::Single(3), SHARDED] {
         let counts = every_request_runs_once(shape, Traffic::Replies);
         assert!(matches!(counts, [(18..), (1..), 0]), "{counts:?}");
@@ -126,6 +128,7 @@ fn lost_replies_are_recovered() {
 
 #[test]
 fn lost_writes_are_sent_again() {
+    simulate!();
     for shape in [Shape::Single(3), SHARDED] {
         let counts = every_request_runs_once(shape, Traffic::Replication);
         assert!(matches!(counts, [0, (16..), 0]), "{counts:?}");
@@ -134,6 +137,7 @@ fn lost_writes_are_sent_again() {
 
 #[test]
 fn without_a_failover_only_a_receipt_settles_a_request() {
+    simulate!();
     let network = Network::start(SHARDED, &[]);
     let mut reader = network.client("PING");
     reader.send_line("XREAD BLOCK 0 STREAMS c $");
@@ -156,6 +160,7 @@ fn without_a_failover_only_a_receipt_settles_a_request() {
 
 #[test]
 fn a_long_script_releases_its_messages_and_is_not_sent_again() {
+    simulate!();
     let mut network = Network::start(Shape::Single(3), &[]);
     let mut subscriber = network.client("SUBSCRIBE news");
     let mut client = network.client("GET b");
@@ -167,6 +172,7 @@ fn a_long_script_releases_its_messages_and_is_not_sent_again() {
 
 #[test]
 fn an_outcome_without_proof_is_uncertain() {
+    simulate!();
     let mut network = Network::start(SHARDED, &SMALL_BACKLOG);
     let mut trimmed = network.client("GET b");
     let mut unstamped = network.client("CLIENT DURABILITY async; GET b");
@@ -184,6 +190,7 @@ fn an_outcome_without_proof_is_uncertain() {
 
 #[test]
 fn proxy_uncertain_close_ends_the_connection_after_the_known_replies() {
+    simulate!();
     let mut network = Network::start(SHARDED, &["--proxy-uncertain", "close"]);
     let mut client = network.client("SETRANGE {b}large 2000000 x");
     network.hold(0, Traffic::Replies);
@@ -198,6 +205,7 @@ fn proxy_uncertain_close_ends_the_connection_after_the_known_replies() {
 
 #[test]
 fn a_worker_that_has_waited_longer_than_the_backlog_keeps_waiting() {
+    simulate!();
     let mut network = Network::start(SHARDED, &SMALL_BACKLOG);
     let mut worker = network.client("PING");
     worker.send_line("BLPOP b 0");
@@ -213,6 +221,7 @@ fn a_worker_that_has_waited_longer_than_the_backlog_keeps_waiting() {
 
 #[test]
 fn a_write_from_before_the_first_replica_is_not_sent_again() {
+    simulate!();
     let mut network = Network::start(Shape::Sharded { shards: 3, replicas: 0 }, &[]);
     let replica = super::start(&[]);
     replica.meet(&network.nodes[0]);
@@ -228,6 +237,7 @@ fn a_write_from_before_the_first_replica_is_not_sent_again() {
 
 #[test]
 fn a_delayed_request_does_not_run_when_its_primary_returns() {
+    simulate!();
     let network = Network::start(SHARDED, &[]);
     let mut client = network.client("GET b");
     network.hold(0, Traffic::Requests);
@@ -247,6 +257,7 @@ fn a_delayed_request_does_not_run_when_its_primary_returns() {
 
 #[test]
 fn a_request_that_may_crash_primaries_is_resent_once_at_most() {
+    simulate!();
     for (option, resent) in [("yes", 1), ("no", 0)] {
         let mut network = Network::start(SHARDED, &["--proxy-resend", option]);
         let mut client = network.client("GET b");

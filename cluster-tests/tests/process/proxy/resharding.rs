@@ -7,6 +7,7 @@ use crate::form;
 
 #[test]
 fn a_slot_moves_only_when_its_receipts_are_committed() {
+    simulate!();
     let options = ["--cluster-durability", "insync", "--cluster-failover-timeout", "30000"];
     let [source, replica, target] = form([(); 3].map(|()| start(&options)), 1, 1);
     let slot = Slot::of_key(b"jobs").number();

@@ -15,6 +15,7 @@ fn exec(client: &mut Connection, commands: &str) -> String {
 
 #[test]
 fn each_command_gets_one_reply_and_sees_the_earlier_ones() {
+    simulate!();
     let nodes = two_shards(&SPLIT);
     let client = &mut nodes[0].connect_proxy();
     // Django's `set_many`, without and with a timeout.
@@ -36,6 +37,7 @@ fn each_command_gets_one_reply_and_sees_the_earlier_ones() {
 
 #[test]
 fn a_failure_in_one_slot_is_reported_as_a_partial_write() {
+    simulate!();
     let nodes = two_shards(&SPLIT);
     let client = &mut nodes[0].connect_proxy();
     let reply = exec(client, "SET a text; JSON.MSET a $ 1 b $ 2; JSON.GET b");
@@ -47,6 +49,7 @@ fn a_failure_in_one_slot_is_reported_as_a_partial_write() {
 
 #[test]
 fn a_transaction_that_cannot_be_split_writes_nothing() {
+    simulate!();
     let nodes = two_shards(&SPLIT);
     let client = &mut nodes[0].connect_proxy();
     for (command, error) in

@@ -30,6 +30,7 @@ fn ports(nodes: &[Server], sidecar: &Server) -> Vec<Connection> {
 
 #[test]
 fn any_port_of_any_node_answers_for_all_shards() {
+    simulate!();
     let nodes = start(Shape::Sharded { shards: 3, replicas: 1 }, &["--search-timeout", "600000"]);
     let sidecar = Server::proxy_only(SERVER, &nodes, &["--search-timeout", "600000"]);
     let mut ports = ports(&nodes, &sidecar);
@@ -92,6 +93,7 @@ fn any_port_of_any_node_answers_for_all_shards() {
 
 #[test]
 fn every_key_is_found_once_through_resharding_and_failovers() {
+    simulate!();
     const KEYS: usize = 300;
     let mut nodes = start(Shape::Sharded { shards: 2, replicas: 2 }, &[]);
     nodes[0].ok(CREATE);
@@ -149,6 +151,7 @@ fn every_key_is_found_once_through_resharding_and_failovers() {
 
 #[test]
 fn the_single_layout_is_one_server_with_databases_and_transactions() {
+    simulate!();
     let nodes = start(Shape::Single(3), &["--search-timeout", "600000", "--appendonly", "yes"]);
     let proxy = &mut nodes[2].connect_proxy();
     check(
@@ -191,6 +194,7 @@ fn the_single_layout_is_one_server_with_databases_and_transactions() {
 
 #[test]
 fn a_removed_node_does_not_tell_a_query_that_the_index_is_gone() {
+    simulate!();
     let nodes = start(Shape::Sharded { shards: 1, replicas: 2 }, &[]);
     let mut client = nodes[2].connect();
     check(&mut nodes[0].connect(), &[(CREATE, "OK"), ("FT.SEARCH other *", "-Unknown index name")]);

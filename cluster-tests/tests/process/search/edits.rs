@@ -60,6 +60,7 @@ fn await_found(server: &Server) {
 
 #[test]
 fn edits_belong_to_a_database_and_reach_replicas_and_files() {
+    simulate!();
     for persistence in [["--appendonly", "yes"], ["--save", "3600 1"]] {
         let mut primary = Server::standalone(SERVER, &[persistence, PATIENT].concat());
         let replica = Server::standalone(SERVER, &PATIENT);
@@ -81,6 +82,7 @@ fn edits_belong_to_a_database_and_reach_replicas_and_files() {
 /// Every later release must read this file, so never regenerate it.
 #[test]
 fn stored_definitions_of_version_2_are_loaded() {
+    simulate!();
     let mut server = Server::stopped(Kind::Standalone, SERVER, &PATIENT);
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/tests/fixtures/indexes-v2/dump.rdb");
     fs::copy(fixture, server.dir().join("dump.rdb")).unwrap();
@@ -97,6 +99,7 @@ fn stored_definitions_of_version_2_are_loaded() {
 
 #[test]
 fn an_alias_gives_no_access_to_another_users_index() {
+    simulate!();
     let server = Server::standalone(SERVER, &PATIENT);
     server.run_all(&[CREATE, "FT.ALIASADD a i", "ACL SETUSER u on nopass +@search ~own:*"]);
     check(
@@ -118,6 +121,7 @@ fn an_alias_gives_no_access_to_another_users_index() {
 
 #[test]
 fn a_cluster_takes_edits_from_version_7_on_and_loses_no_concurrent_one() {
+    simulate!();
     let mut nodes =
         start(Shape::Sharded { shards: 2, replicas: 1 }, &[PATIENT, ["--cluster-max-version", "6"]].concat());
     let proxy = &mut nodes[2].connect_proxy();
@@ -160,6 +164,7 @@ fn a_cluster_takes_edits_from_version_7_on_and_loses_no_concurrent_one() {
 
 #[test]
 fn queries_on_an_alias_go_on_while_its_index_is_replaced() {
+    simulate!();
     let nodes = start(Shape::Sharded { shards: 2, replicas: 0 }, &PATIENT);
     let writer = &mut nodes[0].connect_proxy();
     edit(writer);
@@ -180,6 +185,7 @@ fn queries_on_an_alias_go_on_while_its_index_is_replaced() {
 
 #[test]
 fn a_standalone_server_keeps_its_definitions_when_it_moves_into_a_cluster() {
+    simulate!();
     for shape in [Shape::Sharded { shards: 2, replicas: 0 }, Shape::Single(1)] {
         let source = Server::standalone(SERVER, &PATIENT);
         edit(&mut source.connect());

@@ -7,6 +7,7 @@ use crate::SERVER;
 
 #[test]
 fn single_quotes_enclose_a_phrase_only_in_dialect_2() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     client.run("FT.CREATE i SCHEMA title TEXT body TEXT");
@@ -31,6 +32,7 @@ fn single_quotes_enclose_a_phrase_only_in_dialect_2() {
 
 #[test]
 fn an_empty_text_needs_indexempty() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     check(
         &mut server.connect(),
@@ -45,6 +47,7 @@ fn an_empty_text_needs_indexempty() {
 
 #[test]
 fn aggregations_keep_every_digit_of_an_integer() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     client.run("FT.CREATE i SCHEMA n NUMERIC");
@@ -56,6 +59,7 @@ fn aggregations_keep_every_digit_of_an_integer() {
 
 #[test]
 fn an_aggregation_with_a_limit_of_zero_counts_its_rows() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     client.run(CREATE);
@@ -74,6 +78,7 @@ fn an_aggregation_with_a_limit_of_zero_counts_its_rows() {
 
 #[test]
 fn info_has_the_positions_that_node_redis_4_reads() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let mut client = server.connect();
     client.run("FT.CREATE i STOPWORDS 1 der SCHEMA title TEXT");

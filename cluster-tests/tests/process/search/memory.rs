@@ -62,6 +62,7 @@ fn check_against_rebuild(server: &Server) {
 
 #[test]
 fn ten_turnovers_by_eviction_leave_an_index_like_a_new_one() {
+    simulate!();
     let server =
         Server::standalone(SERVER, &["--maxmemory-policy", "allkeys-lru", "--search-timeout", "600000"]);
     server.ok(CREATE);
@@ -82,6 +83,7 @@ fn ten_turnovers_by_eviction_leave_an_index_like_a_new_one() {
 
 #[test]
 fn keys_that_expire_take_their_memory_out_of_the_index() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--search-timeout", "600000"]);
     server.ok(CREATE);
     write(&mut server.connect(), 0..4000, None);
@@ -92,6 +94,7 @@ fn keys_that_expire_take_their_memory_out_of_the_index() {
 
 #[test]
 fn a_build_that_does_not_fit_pauses_or_evicts() {
+    simulate!();
     for (option, policy) in
         [("maxmemory", "maxmemory-policy"), ("database-maxmemory", "database-maxmemory-policy")]
     {
@@ -127,6 +130,7 @@ fn a_build_that_does_not_fit_pauses_or_evicts() {
 
 #[test]
 fn a_node_above_its_limit_gets_its_index_back_after_a_restart() {
+    simulate!();
     for persistence in [["--appendonly", "yes"], ["--save", "3600 1"]] {
         let options =
             [&persistence[..], &["--search-timeout", "600000", "--database-maxmemory", "0 1mb"]].concat();
@@ -142,6 +146,7 @@ fn a_node_above_its_limit_gets_its_index_back_after_a_restart() {
 
 #[test]
 fn only_returned_hits_count_as_used() {
+    simulate!();
     let server = Server::standalone(SERVER, &["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
     let client = &mut server.connect();
     write(client, 0..50, None);

@@ -332,6 +332,7 @@ fn run(seed: u64) {
 
 #[test]
 fn every_query_equals_brute_force() {
+    simulate!();
     let seeds = std::env::var("SEARCH_SEEDS").map_or(2, |count| count.parse().unwrap());
     for seed in 0..seeds {
         run(seed);

@@ -48,6 +48,7 @@ fn await_names(server: &Server, names: &[&str]) {
 
 #[test]
 fn files_load_and_their_indexes_are_named() {
+    simulate!();
     let mut server = Server::stopped(Kind::Standalone, SERVER, &[]);
     let dump = server.dir().join("dump.rdb");
     fs::write(&dump, DUMP).unwrap();
@@ -69,6 +70,7 @@ fn files_load_and_their_indexes_are_named() {
 
 #[test]
 fn streams_go_on_and_their_indexes_are_named() {
+    simulate!();
     let standalone = Server::standalone(SERVER, &["--repl-diskless-load", "swapdb"]);
     standalone.ok("SET old 1");
     let nodes = start(Shape::Single(1), &[]);

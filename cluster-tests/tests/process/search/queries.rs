@@ -21,6 +21,7 @@ fn alone_and_sharded(options: &[&str], test: impl Fn(&[Server], &dyn Fn() -> Con
 
 #[test]
 fn a_query_holds_and_uses_only_its_result() {
+    simulate!();
     let options = [
         "--search-max-result-size",
         "20kb",
@@ -56,6 +57,7 @@ fn a_query_holds_and_uses_only_its_result() {
 
 #[test]
 fn exports_wait_for_their_turn_and_their_memory() {
+    simulate!();
     alone_and_sharded(&["--memory-limit", "128mb", "--maxmemory-policy", "allkeys-lru"], |nodes, connect| {
         let client = &mut connect();
         for n in 0..100 {
@@ -76,6 +78,7 @@ fn exports_wait_for_their_turn_and_their_memory() {
 
 #[test]
 fn a_query_after_an_added_field_keeps_a_full_cache() {
+    simulate!();
     let server =
         Server::standalone(SERVER, &["--search-timeout", "600000", "--maxmemory-policy", "allkeys-lru"]);
     let client = &mut server.connect();
@@ -95,6 +98,7 @@ fn a_query_after_an_added_field_keeps_a_full_cache() {
 
 #[test]
 fn a_subscriber_of_the_proxy_port_gets_its_answer() {
+    simulate!();
     let nodes = start(Shape::Single(1), &["--search-timeout", "600000"]);
     let client = &mut nodes[0].connect_proxy();
     check(client, &[(CREATE, "OK"), ("HSET doc:1 n 1", "1")]);
@@ -105,6 +109,7 @@ fn a_subscriber_of_the_proxy_port_gets_its_answer() {
 
 #[test]
 fn a_node_is_ready_during_a_first_build_but_not_during_a_rebuild() {
+    simulate!();
     let mut nodes = start(Shape::Single(1), &["--appendonly", "yes", "--search-timeout", "600000"]);
     store(&mut nodes[0].connect(), 20_000);
     nodes[0].await_ready();

@@ -26,6 +26,7 @@ fn shop() -> (Server, Connection) {
 
 #[test]
 fn queries_match_these_documents() {
+    simulate!();
     let (_server, mut client) = shop();
     for (query, dialect, expected) in [
         ("*", 1, "a b c d"),
@@ -82,6 +83,7 @@ fn queries_match_these_documents() {
 
 #[test]
 fn options_shape_the_reply() {
+    simulate!();
     let (_server, mut client) = shop();
     check(
         &mut client,
@@ -143,6 +145,7 @@ fn options_shape_the_reply() {
 
 #[test]
 fn errors_name_their_cause() {
+    simulate!();
     let (_server, mut client) = shop();
     check(
         &mut client,

@@ -30,6 +30,7 @@ fn move_in_from(source: &Server) {
 
 #[test]
 fn a_standalone_server_moves_in() {
+    simulate!();
     move_in_from(&Server::standalone(SERVER, &[]));
 }
 

@@ -86,6 +86,7 @@ fn transfer_until_killed(nodes: &[Server]) -> i64 {
 
 #[test]
 fn the_sum_holds_at_replicas_after_a_failover_and_after_a_restart() {
+    simulate!();
     let mut nodes =
         start::<3>(&["--cluster-durability", "insync", "--appendonly", "yes", "--io-threads", "2"]);
     nodes[0].ok("MSET left 1000 moved 1");

@@ -7,6 +7,7 @@ use crate::subcommands::nuthatch;
 
 #[test]
 fn a_standby_follows_a_full_cache_within_the_same_limit() {
+    simulate!();
     let [active, standby] =
         [(); 2].map(|()| one_node(&["--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru"]));
     standby.run("follow", &active.address());
@@ -25,6 +26,7 @@ fn a_standby_follows_a_full_cache_within_the_same_limit() {
 
 #[test]
 fn a_full_standby_takes_deletions_and_resumes_when_its_source_has_shrunk() {
+    simulate!();
     let [active, standby] = [(); 2].map(|()| one_node(&[]));
     let source = &active.nodes[0];
     let copy = &standby.nodes[0];
@@ -50,6 +52,7 @@ fn a_full_standby_takes_deletions_and_resumes_when_its_source_has_shrunk() {
 
 #[test]
 fn a_full_standby_takes_a_replacement_that_has_longer_records_but_needs_less_memory() {
+    simulate!();
     let [active, standby] = [(); 2].map(|()| one_node(&[]));
     let source = &active.nodes[0];
     let members = String::from_iter((0..1000).map(|member| format!(" m{member}")));

@@ -20,6 +20,7 @@ fn restart(region: &mut Region) {
 
 #[test]
 fn a_source_that_returns_from_a_snapshot_waits_for_the_operator_even_if_its_slots_move() {
+    simulate!();
     let mut active = Region::start(2, 0, 0, SAVES);
     let standby = one_node(&[]);
     standby.run("follow", &active.address());
@@ -46,6 +47,7 @@ fn a_source_that_returns_from_a_snapshot_waits_for_the_operator_even_if_its_slot
 #[test]
 #[cfg(target_os = "linux")]
 fn a_replacement_does_not_depend_on_the_clock_of_the_standby() {
+    simulate!();
     use nuthatch_harness::{Kind, Machine};
 
     let mut active = one_node(&["--cluster-restart-empty", "yes"]);
@@ -71,6 +73,7 @@ fn a_replacement_does_not_depend_on_the_clock_of_the_standby() {
 
 #[test]
 fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
+    simulate!();
     let mut active = one_node(SAVES);
     let standby = one_node(&[]);
     standby.run("follow", &active.address());
@@ -104,6 +107,7 @@ fn orderly_restarts_need_no_operator_but_a_restored_disk_image_does() {
 
 #[test]
 fn a_slot_keeps_its_old_keys_until_its_replacement_is_complete() {
+    simulate!();
     let mut active = one_node(&["--repl-backlog-size", "1mb"]);
     let standby = Region::start(1, 1, 0, &[]);
     let lengths = || [0, 1].map(|node| standby.nodes[node].last_reply(&["READONLY", "LLEN queue"]));
@@ -130,6 +134,7 @@ fn a_slot_keeps_its_old_keys_until_its_replacement_is_complete() {
 
 #[test]
 fn a_replica_saves_the_writes_that_its_primary_has_lost() {
+    simulate!();
     let mut cluster = Region::start(2, 1, 0, SAVES);
     cluster.nodes[0].save();
     assert_eq!(cluster.nodes[0].converse(&["SET b acknowledged", "WAIT 1 0"]), ["+OK", ":1"]);
@@ -153,6 +158,7 @@ fn a_replica_saves_the_writes_that_its_primary_has_lost() {
 
 #[test]
 fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
+    simulate!();
     let mut source = Server::standalone(SERVER, &["--repl-diskless-sync-delay", "0"]);
     let mut node = one_node(&["--appendonly", "yes", "--cluster-max-version", "4"]).nodes.remove(0);
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);

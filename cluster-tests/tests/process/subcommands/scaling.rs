@@ -7,6 +7,7 @@ use crate::{SERVER, blank, shard};
 
 #[test]
 fn an_abandoned_removal_finishes_and_leaves_a_complete_shard() {
+    simulate!();
     let [first, its_replica, second, other_replica] = shard(&[]);
     // The slot of `foo`.
     first.ok(&format!("CLUSTER SETSLOT 12182 NODE {}", second.id()));
@@ -40,6 +41,7 @@ fn an_abandoned_removal_finishes_and_leaves_a_complete_shard() {
 
 #[test]
 fn nodes_that_ask_for_more_replicas_found_no_shard_and_are_ready_with_the_data() {
+    simulate!();
     let [primary, _replica] = shard(&[]);
     primary.ok("CONFIG SET cluster-replicas 1");
     primary.await_reply("SET key value", "OK");
@@ -54,6 +56,7 @@ fn nodes_that_ask_for_more_replicas_found_no_shard_and_are_ready_with_the_data()
 
 #[test]
 fn a_failing_join_is_named() {
+    simulate!();
     let node = Server::start(SERVER, &["--join", &format!("127.0.0.1:{}", free_port())]);
     eventually("doctor names it", || checks(&node, "").1.contains("join-failing"));
     assert!(!checks(&node, "").1.contains("unassigned-slots"));

@@ -40,6 +40,7 @@ fn forms(request: &str) -> [String; 3] {
 
 #[test]
 fn no_command_reaches_another_database() {
+    simulate!();
     let (node, _) = with_user(RULES, &["--slowlog-log-slower-than", "0", "--slowlog-max-len", "99999"]);
     let mut admin = node.connect();
     admin.talk(&[("MSET 0 hush hush hush", "+OK"), ("ACL SETUSER default off", "+OK")]);
@@ -85,6 +86,7 @@ fn no_command_reaches_another_database() {
 
 #[test]
 fn events_and_invalidations_stay_in_their_database() {
+    simulate!();
     let (node, mut app) = with_user(RULES, &["--notify-keyspace-events", "E$"]);
     for line in ["HELLO 3", "CLIENT TRACKING ON BCAST", "PSUBSCRIBE *"] {
         assert_eq!(app.ask(line).unwrap().as_error(), None);
@@ -98,6 +100,7 @@ fn events_and_invalidations_stay_in_their_database() {
 
 #[test]
 fn a_new_rule_reaches_monitors_transactions_and_blocked_clients() {
+    simulate!();
     let (node, mut monitor) = with_user("+@all ~*", &[]);
     let [mut blocked, mut queued] = [(); 2].map(|()| log_in(&node, "app"));
     blocked.send_line("BLPOP list 0");
@@ -113,6 +116,7 @@ fn a_new_rule_reaches_monitors_transactions_and_blocked_clients() {
 
 #[test]
 fn a_login_selects_the_database_of_its_user() {
+    simulate!();
     let (node, mut app) = with_user("+@all ~*", &["--user-database", "app 1 default 2"]);
     node.ok("ACL SETUSER other on nopass +@all");
     for (line, db) in [
@@ -133,6 +137,7 @@ fn a_login_selects_the_database_of_its_user() {
 
 #[test]
 fn a_cluster_shares_both_from_version_4() {
+    simulate!();
     let options = ["--cluster-databases", "2", "--cluster-max-version", "3"];
     let nodes = join([(); 2].map(|()| Server::start_with_listeners(SERVER, &options)));
     let create = format!("ACL SETUSER app on >sesame {RULES}");

@@ -89,6 +89,7 @@ fn replies(server: &Server) -> Value {
 
 #[test]
 fn a_saved_file_opens_whole() {
+    simulate!();
     for (fixture, expected) in fixtures("saved") {
         let server = start_from(&fixture, Server::stopped(Kind::Standalone, SERVER, &[]));
         assert_eq!(replies(&server), expected["replies"], "{fixture:?}");
@@ -97,6 +98,7 @@ fn a_saved_file_opens_whole() {
 
 #[test]
 fn an_append_log_opens_whole() {
+    simulate!();
     for (fixture, expected) in fixtures("log") {
         let server = start_from(&fixture, Server::stopped(Kind::Standalone, SERVER, LOGGED));
         assert_eq!(server.run("FCALL stock 1 number"), "42", "{fixture:?}");
@@ -106,6 +108,7 @@ fn an_append_log_opens_whole() {
 
 #[test]
 fn a_backup_is_restored_whole() {
+    simulate!();
     for (fixture, expected) in fixtures("backup") {
         let server = Server::standalone(SERVER, &[]);
         succeed(&format!("restore {} {}", server.address(), fixture.display()));
@@ -116,6 +119,7 @@ fn a_backup_is_restored_whole() {
 
 #[test]
 fn a_cluster_keeps_its_ids_slots_and_settings() {
+    simulate!();
     let _lock = lock_ports();
     for (fixture, expected) in fixtures("cluster") {
         let nodes = start_cluster(&fixture, PORTS, &[]);
@@ -132,6 +136,7 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 
 #[test]
 fn metadata_of_format_7_opens() {
+    simulate!();
     let _lock = lock_ports();
     let fixture = Path::new(RELEASES).join("b08a6498/cluster");
     // The version cannot rise under this limit, so 7 must come from the files.
@@ -144,6 +149,7 @@ fn metadata_of_format_7_opens() {
 
 #[test]
 fn a_killed_cluster_keeps_its_keys_users_and_functions() {
+    simulate!();
     let _lock = lock_ports();
     for (fixture, _) in fixtures("logged-cluster") {
         let nodes = start_cluster(&fixture, PORTS, LOGGED);
@@ -156,6 +162,7 @@ fn a_killed_cluster_keeps_its_keys_users_and_functions() {
 
 #[test]
 fn a_killed_single_layout_keeps_its_databases_documents_and_filters() {
+    simulate!();
     let _lock = lock_ports();
     for (fixture, expected) in fixtures("single") {
         let nodes = start_cluster(&fixture, PORTS, &[LOGGED, SINGLE].concat());
@@ -171,6 +178,7 @@ fn a_killed_single_layout_keeps_its_databases_documents_and_filters() {
 
 #[test]
 fn a_killed_cluster_keeps_what_its_proxy_port_took() {
+    simulate!();
     let _lock = lock_ports();
     for (fixture, _) in fixtures("proxied") {
         let nodes = start_cluster(&fixture, PORTS, &[LOGGED, SINGLE].concat());
@@ -187,6 +195,7 @@ fn a_killed_cluster_keeps_what_its_proxy_port_took() {
 
 #[test]
 fn a_killed_cluster_keeps_its_search_index_and_memcached_items() {
+    simulate!();
     let _lock = lock_ports();
     for (fixture, expected) in fixtures("indexed") {
         let port = free_port().to_string();
@@ -211,6 +220,7 @@ fn a_killed_cluster_keeps_its_search_index_and_memcached_items() {
 
 #[test]
 fn a_snapshot_and_a_log_keep_index_aliases_and_added_fields() {
+    simulate!();
     let await_match = |server: &Server, query: &str| {
         eventually("the alias finds the document", || {
             let reply = server.connect().ask(&format!("FT.SEARCH {query} NOCONTENT")).unwrap();
@@ -231,6 +241,7 @@ fn a_snapshot_and_a_log_keep_index_aliases_and_added_fields() {
 
 #[test]
 fn a_named_log_keeps_its_eviction_history_and_json_and_bloom_records() {
+    simulate!();
     let options =
         "--appendonly yes --appendfilename shop.aof --maxmemory-policy allkeys-lfu --lfu-decay-time 0";
     let options = Vec::from_iter(options.split(' '));
@@ -245,6 +256,7 @@ fn a_named_log_keeps_its_eviction_history_and_json_and_bloom_records() {
 
 #[test]
 fn a_standby_resumes_from_its_checkpoints() {
+    simulate!();
     let _lock = lock_ports();
     for (fixture, _) in fixtures("standby") {
         let [standby] = start_cluster(&fixture, [PORTS[1]], LOGGED);
@@ -263,6 +275,7 @@ fn a_standby_resumes_from_its_checkpoints() {
 
 #[test]
 fn commands_options_and_info_fields_remain() {
+    simulate!();
     let server = Server::standalone(SERVER, &[]);
     let info = server.run("INFO");
     let surface = [
@@ -289,6 +302,7 @@ const IMMUTABLE: &str = "aclfile always-show-logo aof_rewrite_cpulist appenddirn
 
 #[test]
 fn config_set_takes_the_current_value_of_every_option() {
+    simulate!();
     let options = ["--enable-protected-configs", "yes"];
     let [node] = crate::join(blank(&options));
     for server in [Server::standalone(SERVER, &options), node] {
