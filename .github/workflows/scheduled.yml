@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [full, upgrade, mutations, properties, differential, miri]
+        job: [full, upgrade, mutations, properties, schedules, differential, miri]
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ matrix.job == 'full' && 360 || 120 }}
     steps:
