@@ -74,6 +74,22 @@ fn a_subscriber_is_disconnected_if_a_new_primary_has_not_waited_for_it() {
 }
 
 #[test]
+fn a_subscriber_is_disconnected_if_the_old_primary_has_closed_its_link() {
+    simulate!();
+    let nodes = Cluster::start(SERVER, Shape::Single(3), &NEVER_FORGOTTEN);
+    let entry = sidecar(&nodes, &[]);
+    let mut subscriber = entry.connect_proxy();
+    run_all(&mut subscriber, "CONFIG SET notify-keyspace-events KA; SUBSCRIBE __keyspace@0__:a");
+    entry.signal("STOP");
+    eventually("the primary closes the link", || !nodes[0].run("PUBSUB CHANNELS").contains("keyspace"));
+    nodes[0].ok("SET a 1");
+    nodes.fail_over(1);
+    // The new primary still holds writes.
+    entry.signal("CONT");
+    subscriber.expect_closed();
+}
+
+#[test]
 fn an_earlier_pause_of_its_node_costs_a_subscriber_nothing_when_the_primary_restarts() {
     simulate!();
     let mut nodes = Cluster::start(SERVER, Shape::Single(3), &[]);

@@ -96,6 +96,10 @@ pub trait Pipe {
     fn floors(&self) -> Floors;
     /// Whether this node has lately stood still for longer than a new primary waits for it.
     fn was_paused(&self) -> bool;
+    /// Whether such a pause was long enough for the other node to close the link.
+    fn may_have_timed_out(&self) -> bool {
+        false
+    }
 }
 
 /// What surrounds the machines of one client.

@@ -388,7 +388,8 @@ impl<H: Host> Channels<H> {
         if was_paused {
             self.paused_in.get_or_insert(old.epoch);
         }
-        if was_cut_off || (was_paused && !can_ask) {
+        // A new primary's hold says nothing of the writes that its predecessor took after closing the link.
+        if was_cut_off || (was_paused && !can_ask) || channel.pipe.may_have_timed_out() {
             self.host.notify(Event::Disconnect);
         } else if end == End::Broken
             && routes.epoch_of(channel.node) == Some(old)

@@ -297,6 +297,10 @@ impl entry::Pipe for Streams {
     fn was_paused(&self) -> bool {
         self.link.as_ref().is_some_and(|link| self.links.was_paused(link))
     }
+
+    fn may_have_timed_out(&self) -> bool {
+        self.link.as_deref().is_some_and(Links::may_have_timed_out)
+    }
 }
 
 /// Disconnects a client for which so many bytes of replies cannot be kept.

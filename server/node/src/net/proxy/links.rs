@@ -131,6 +131,11 @@ impl Links {
             > TICK + Duration::from_millis(self.cluster.topology().timings().lease_ms)
     }
 
+    /// Whether the link's thread has lately sent no heartbeat for as long as the other node accepts.
+    pub(super) fn may_have_timed_out(link: &Status) -> bool {
+        link.longest_gap(AFTER_PAUSE) > SILENCE_MIN - TICK
+    }
+
     /// None if the clients and the other links have left only the descriptors that the node needs itself.
     fn take_descriptor(&self) -> Option<LinkDescriptor> {
         let threads = self.thread.node.telemetry.io_threads.lock();
