@@ -91,7 +91,8 @@ impl Line {
     pub(crate) fn move_to_current_runtime(self) -> io::Result<(Reader, Writer, SocketAddr)> {
         let stream = self.reader.source.unsplit(self.writer.sink).move_to_current_runtime()?;
         // An entry node sends nothing until it is answered, so only the end of the connection can be there.
-        if SockRef::from(stream.socket()).peek(&mut [MaybeUninit::uninit()]).is_ok() {
+        let pending = SockRef::from(stream.socket()).peek(&mut [MaybeUninit::uninit()]);
+        if !pending.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         let local = stream.socket().local_addr()?;
