@@ -1,5 +1,7 @@
 //! Shards with replicas, as real processes: copying, following, and taking over.
 
+use std::time::{Duration, Instant};
+
 use nuthatch_harness::{Server, eventually};
 use nuthatch_proto::resp::Frame;
 
@@ -103,8 +105,12 @@ fn a_slot_may_take_longer_to_copy_than_a_primary_may_be_silent() {
     let nodes = cluster();
     // The first slot that is copied.
     nodes[0].ok("DEBUG POPULATE 150000 {06S}");
+    let link = nodes[0].link_to(&nodes[1]);
+    link.shape(Duration::ZERO, Some(500_000));
+    let begun = Instant::now();
     nodes[1].ok(&format!("CLUSTER REPLICATE {}", nodes[0].id()));
     eventually("the copy is whole", || is_in_sync(&nodes[0], &nodes[1]));
+    assert!(begun.elapsed() > Duration::from_secs(6), "the copy took only {:?}", begun.elapsed());
     assert_eq!(nodes[0].info("sync_full"), "1", "it did not begin anew");
 }
 
@@ -218,22 +224,14 @@ fn a_planned_switch_waits_for_a_command_that_takes_long() {
     simulate!();
     let nodes = shard::<3>(OPTIONS);
     nodes[0].ok("CONFIG SET busy-reply-threshold 1");
-    let mut count = 0;
-    // A machine without time for its processes makes it too long for a switch, which is said then.
-    eventually("the replica has taken over", || {
-        let (counted, switched) = std::thread::scope(|threads| {
-            let slow = threads.spawn(|| nodes[0].try_command(&["EVAL", SLOW, "1", "n"]));
-            nodes[0].await_error("PING", "BUSY ");
-            let switched = nodes[1].try_run("CLUSTER FAILOVER");
-            (slow.join().expect("no panic").expect("an answer"), switched)
-        });
-        count += 2;
-        assert_eq!(counted, Frame::Integer(count), "it was answered, and is not in doubt");
-        switched
-            .inspect_err(|error| assert!(error.starts_with("ERR The master does not hand over"), "{error}"))
-            .is_ok()
+    std::thread::scope(|threads| {
+        let slow = threads.spawn(|| nodes[0].try_command(&["EVAL", SLOW, "1", "n"]));
+        nodes[0].await_error("PING", "BUSY ");
+        nodes[1].ok("CLUSTER FAILOVER");
+        let counted = slow.join().expect("no panic").expect("an answer");
+        assert_eq!(counted, Frame::Integer(2), "it was answered, and is not in doubt");
     });
-    assert_eq!(nodes[1].run("GET n"), count.to_string());
+    assert_eq!(nodes[1].run("GET n"), "2");
 }
 
 #[test]

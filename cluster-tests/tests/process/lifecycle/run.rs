@@ -3,6 +3,8 @@
 //! The model keeps every version of the data. A shard that restarts from its files must return to one version as a whole:
 //! the last one with an append log, and otherwise one no older than its last promised snapshot.
 
+#![expect(clippy::print_stdout, reason = "a failed test shows its steps")]
+
 use std::net::SocketAddr;
 use std::time::Instant;
 

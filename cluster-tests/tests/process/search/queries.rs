@@ -109,7 +109,7 @@ fn a_subscriber_of_the_proxy_port_gets_its_answer() {
 
 #[test]
 fn a_node_is_ready_during_a_first_build_but_not_during_a_rebuild() {
-    simulate!();
+    // Real time: only computing makes a build last.
     let mut nodes = start(Shape::Single(1), &["--appendonly", "yes", "--search-timeout", "600000"]);
     store(&mut nodes[0].connect(), 20_000);
     nodes[0].await_ready();
