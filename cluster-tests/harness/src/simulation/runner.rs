@@ -9,6 +9,7 @@ use std::sync::{Mutex, Once, PoisonError};
 use std::{env, thread};
 
 use nuthatch_proto::splitmix;
+use rustix::process::{Resource, getrlimit};
 use tempfile::TempDir;
 
 use super::{INNER_SEED, library, notice};
@@ -16,6 +17,9 @@ use crate::machine::LIBRARY;
 
 /// Servers keep paths in memory and show them in replies, so the directory's path has this length wherever it is.
 const DIRECTORY_LEN: usize = 40;
+
+/// With fewer, a server lowers `maxclients`.
+const DESCRIPTORS: u64 = 15_000;
 
 /// The number of this process's simulations on each core.
 static CORES: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
@@ -48,11 +52,17 @@ pub fn run(test: &str, seed: u64) -> Outcome {
 
 fn run_on_this_thread(test: &str, seed: u64) -> Outcome {
     let directory = create_directory();
+    assert!(!directory.path().to_string_lossy().contains([':', ';']), "the loader cannot use this TMPDIR");
     let output_path = directory.path().join("output");
     let output = File::create(&output_path).expect("the temporary directory is writable");
     let mut command = command(test, seed, directory.path());
     command.stdin(Stdio::null()).stderr(output.try_clone().expect("a descriptor is free")).stdout(output);
 
+    let obstacle = replay_obstacle(directory.path());
+    if let Some(obstacle) = obstacle {
+        static NOTICE: Once = Once::new();
+        NOTICE.call_once(|| notice(&format!("seeds may not replay elsewhere: {obstacle}")));
+    }
     let can_be_replayed = library::fix_addresses();
     if !can_be_replayed {
         static NOTICE: Once = Once::new();
@@ -75,6 +85,15 @@ fn run_on_this_thread(test: &str, seed: u64) -> Outcome {
         }
     }
     Outcome { has_passed, can_be_replayed, output }
+}
+
+/// What gives a seed another schedule here than on other machines.
+fn replay_obstacle(directory: &Path) -> Option<&'static str> {
+    if directory.as_os_str().len() > DIRECTORY_LEN {
+        return Some("TMPDIR is longer than 24 bytes");
+    }
+    let has_few_descriptors = getrlimit(Resource::Nofile).maximum.is_some_and(|limit| limit < DESCRIPTORS);
+    has_few_descriptors.then_some("the hard limit on open files is below 15,000")
 }
 
 fn read_text(path: &Path) -> String {
