@@ -25,6 +25,17 @@ fn a_standby_follows_a_full_cache_within_the_same_limit() {
 }
 
 #[test]
+fn a_standby_holds_a_small_full_cache_within_the_same_limit() {
+    simulate!();
+    let [active, standby] =
+        [(); 2].map(|()| one_node(&["--maxmemory", "10mb", "--maxmemory-policy", "allkeys-lru"]));
+    repeat(&active.nodes[0], "SET # $", 0..1500, 10_000);
+    assert!(active.count("evicted_keys") > 0);
+    standby.run("follow", &active.address());
+    standby.await_equal(&active);
+}
+
+#[test]
 fn a_full_standby_takes_deletions_and_resumes_when_its_source_has_shrunk() {
     simulate!();
     let [active, standby] = [(); 2].map(|()| one_node(&[]));

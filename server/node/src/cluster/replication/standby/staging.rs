@@ -30,6 +30,8 @@ const HEADROOM_FACTOR: usize = 4;
 const HEADROOM_MIN: usize = 16 * headroom::LARGE;
 /// A cache that evicts stays at its `maxmemory`, so its standby may exceed the same limit by this part.
 const MEMORY_MARGIN: u64 = 10;
+/// The margin must also hold what only a standby keeps for each slot, which is the same in a small cache.
+const MEMORY_MARGIN_MIN: u64 = 4 << 20;
 /// About the most that a record has besides its key and its value.
 const RECORD_OVERHEAD: usize = 16;
 /// Records also have the values that were overwritten during a copy, so their size ends only the copies that are far too large.
@@ -41,7 +43,8 @@ pub(crate) struct MemoryLimit(u64);
 
 impl MemoryLimit {
     pub(crate) fn new(maxmemory: u64) -> Self {
-        Self(if maxmemory == 0 { u64::MAX } else { maxmemory.saturating_add(maxmemory / MEMORY_MARGIN) })
+        let margin = (maxmemory / MEMORY_MARGIN).max(MEMORY_MARGIN_MIN);
+        Self(if maxmemory == 0 { u64::MAX } else { maxmemory.saturating_add(margin) })
     }
 
     pub(crate) fn is_reached(self) -> bool {
