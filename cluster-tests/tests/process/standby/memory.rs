@@ -25,12 +25,11 @@ fn a_standby_follows_a_full_cache_within_the_same_limit() {
 }
 
 #[test]
-fn a_standby_holds_a_small_full_cache_within_the_same_limit() {
+fn a_standby_holds_a_small_full_source_within_the_same_limit() {
     simulate!();
-    let [active, standby] =
-        [(); 2].map(|()| one_node(&["--maxmemory", "10mb", "--maxmemory-policy", "allkeys-lru"]));
-    repeat(&active.nodes[0], "SET # $", 0..1500, 10_000);
-    assert!(active.count("evicted_keys") > 0);
+    let [active, standby] = [(); 2].map(|()| one_node(&["--maxmemory", "10mb"]));
+    repeat(&active.nodes[0], "SET # $", 0..650, 10_000);
+    assert!(active.count("mem_data") > 9 << 20);
     standby.run("follow", &active.address());
     standby.await_equal(&active);
 }
