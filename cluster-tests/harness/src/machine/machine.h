@@ -2,8 +2,8 @@
  *
  * By itself it only gives a server the wall clock, disk and boot ID that `machine.rs` sets. In a simulation
  * (`simulation.rs`), the test and all its child processes also share one `World`, and one thread of them all runs at a
- * time. That thread "has the turn". It gives the turn up only inside this library, so the world needs no lock, and a
- * seed determines the whole run.
+ * time. It dispatches the next one only inside this library, so the world needs no lock, and a seed determines the
+ * whole run.
  *
  *   scheduler.c    virtual time, and the choice of the next thread
  *   clocks.c       clocks, sleeps and entropy
@@ -100,7 +100,7 @@ struct Thread {
     Time deadline;
     Time cpu_time;
     /* A futex. */
-    uint32_t has_turn;
+    uint32_t is_dispatched;
     pid_t tid;
     pthread_t handle;
 };
@@ -164,7 +164,7 @@ typedef struct {
     /* Two runs with the same hash had the same schedule. */
     uint64_t switches, schedule_hash;
     Thread *running;
-    /* A thread that has given up its last turn, but may still be in the kernel. */
+    /* A thread that has left the world, but may still be in the kernel. */
     pid_t exiting_pid, exiting_tid;
     /* Whether a call may have made one of the kernel's descriptors ready. */
     bool kernel_has_changed;
@@ -208,8 +208,8 @@ extern THREAD_LOCAL Thread *self;
 uint64_t next_random(uint64_t *state);
 Thread *new_thread(Process *process);
 Thread *choose_next(void);
-void give_turn(Thread *thread);
-void await_turn(void);
+void dispatch(Thread *thread);
+void await_dispatch(void);
 bool await_event(Event event, Time deadline);
 int wake(const Process *process, Event event, int most);
 void sleep_until(Time time);

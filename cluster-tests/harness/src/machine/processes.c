@@ -1,7 +1,7 @@
 /* Child processes, signals and exits.
  *
- * A process dies only while it has the turn: it exits, crashes, or raises a signal that was left for it. Its reaper, a
- * thread of the test that the scheduler does not know, then passes the turn on. */
+ * A process dies only while it runs: it exits, crashes, or raises a signal that was left for it. Its reaper, a
+ * thread of the test that the scheduler does not know, then dispatches the next thread. */
 #include "machine.h"
 
 #include <limits.h>
@@ -30,7 +30,7 @@ Process *find_process(pid_t pid) {
     return NULL;
 }
 
-static void bury(Process *process) {
+static void finish_exit(Process *process) {
     if (world->running->process != process) abort_simulation("process %d was killed from outside", process->pid);
     process->state = PROCESS_EXITED;
     for (Thread *thread = world->threads; thread < world->threads + world->thread_count; thread++) {
@@ -39,7 +39,7 @@ static void bury(Process *process) {
     close_sockets_of(process);
     world->kernel_has_changed = true;
     wake(&world->processes[0], (Event)process, INT_MAX);
-    give_turn(choose_next());
+    dispatch(choose_next());
 }
 
 /* The reaper also starts the child, because the kernel kills a child when the thread that started it ends. */
@@ -51,10 +51,10 @@ static void *spawn_and_reap(void *argument) {
                                    spawn->environment);
     process->pid = pid;
     spawn->error = error;
-    if (!error) give_turn(process->main_thread);
+    if (!error) dispatch(process->main_thread);
     siginfo_t status;
     while (!error && waitid(P_PID, pid, &status, WEXITED | WNOWAIT) && errno == EINTR) continue;
-    bury(process);
+    finish_exit(process);
     return NULL;
 }
 
@@ -128,7 +128,7 @@ int posix_spawnp(pid_t *pid, const char *program, const posix_spawn_file_actions
                    .environment = completed};
     world->running = process->main_thread;
     if (REAL(pthread_create)(&process->reaper, NULL, spawn_and_reap, &spawn)) abort_simulation("no thread");
-    await_turn();
+    await_dispatch();
     if (spawn.error) release(process);
     *pid = process->pid;
     return spawn.error;
@@ -170,7 +170,7 @@ int kill(pid_t pid, int signal) {
     return 0;
 }
 
-/* Every thread calls this when it gets the turn, so a process does nothing between a signal and its handler. */
+/* Every thread calls this when it is dispatched, so a process does nothing between a signal and its handler. */
 void receive_signals(void) {
     Process *process = self->process;
     while (process->signals) {

@@ -81,18 +81,18 @@ Thread *choose_next(void) {
     }
 }
 
-void give_turn(Thread *thread) {
+void dispatch(Thread *thread) {
     world->switches++;
     world->schedule_hash ^= world->now * MAX_THREADS + (thread - world->threads);
     world->schedule_hash = next_random(&world->schedule_hash);
     world->running = thread;
-    __atomic_store_n(&thread->has_turn, 1, __ATOMIC_RELEASE);
-    REAL(syscall)(SYS_futex, &thread->has_turn, FUTEX_WAKE, 1);
+    __atomic_store_n(&thread->is_dispatched, 1, __ATOMIC_RELEASE);
+    REAL(syscall)(SYS_futex, &thread->is_dispatched, FUTEX_WAKE, 1);
 }
 
-void await_turn(void) {
-    while (!__atomic_exchange_n(&self->has_turn, 0, __ATOMIC_ACQUIRE)) {
-        REAL(syscall)(SYS_futex, &self->has_turn, FUTEX_WAIT, 0, NULL);
+void await_dispatch(void) {
+    while (!__atomic_exchange_n(&self->is_dispatched, 0, __ATOMIC_ACQUIRE)) {
+        REAL(syscall)(SYS_futex, &self->is_dispatched, FUTEX_WAIT, 0, NULL);
     }
     // The stack of an exiting thread can be reused only once it is gone, and addresses must repeat.
     while (world->exiting_tid && REAL(syscall)(SYS_tgkill, world->exiting_pid, world->exiting_tid, 0) == 0) {
@@ -108,8 +108,8 @@ bool await_event(Event event, Time deadline) {
     self->deadline = deadline;
     Thread *next = choose_next();
     if (next != self) {
-        give_turn(next);
-        await_turn();
+        dispatch(next);
+        await_dispatch();
     }
     bool was_woken = self->event == NO_EVENT;
     self->event = NO_EVENT;
@@ -206,7 +206,7 @@ static void create_world(uint64_t seed) {
     world->entropy_state = next_random(&seed);
     Process *test = &world->processes[0];
     *test = (Process){.state = PROCESS_RUNNING, .pid = REAL(getpid)(), .main_thread = new_thread(test)};
-    give_turn(test->main_thread);
+    dispatch(test->main_thread);
     pthread_t watchdog;
     REAL(pthread_create)(&watchdog, NULL, watch_for_hang, NULL);
 }

@@ -21,14 +21,14 @@ static void leave_world(void *round) {
     world->exiting_tid = self->tid;
     *self = (Thread){0};
     self = NULL;
-    give_turn(choose_next());
+    dispatch(choose_next());
 }
 
-/* Puts the calling thread under the scheduler, and waits for its first turn. */
+/* Puts the calling thread under the scheduler, and waits until it is dispatched. */
 void adopt_thread(Thread *thread) {
     self = thread;
     self->tid = REAL(syscall)(SYS_gettid);
-    await_turn();
+    await_dispatch();
     if (self == self->process->main_thread) {
         pthread_key_create(&exit_key, leave_world);
     } else {
@@ -60,8 +60,8 @@ int pthread_create(pthread_t *handle, const pthread_attr_t *attributes, void *(*
     if (error) abort_simulation("cannot start a thread: %s", strerror(error));
     thread->handle = *handle;
     // The new thread runs at once, because even its start changes the resident memory.
-    give_turn(thread);
-    await_turn();
+    dispatch(thread);
+    await_dispatch();
     receive_signals();
     switch_point();
     return 0;
@@ -82,7 +82,7 @@ int sched_yield(void) {
     return 0;
 }
 
-/* The holder may be waiting for its turn, so glibc must not block. Only the allocator uses these mutexes. */
+/* The holder may be waiting to be dispatched, so glibc must not block. Only the allocator uses these mutexes. */
 int pthread_mutex_lock(pthread_mutex_t *mutex) {
     if (!self) return REAL(pthread_mutex_lock)(mutex);
     int error;
