@@ -165,6 +165,8 @@ fn a_lost_shard_gives_misses_and_silent_deletes_wait_for_it() {
     }
     assert_eq!(nodes.owner(slot(HIGH)), 2);
     nodes[2].kill();
+    // A write that is sent before the entry node knows of the loss is uncertain, and is not sent again.
+    client.talk(&[(&format!("get {HIGH}"), "END")]);
     for key in &deleted {
         connect(&entry).send_line(&format!("delete {key} noreply"));
     }
@@ -172,10 +174,11 @@ fn a_lost_shard_gives_misses_and_silent_deletes_wait_for_it() {
     for _ in 0..20 {
         client.talk(&[(&format!("get {HIGH} {LOW}"), &format!("VALUE {LOW} 0 1\r\nx\r\nEND"))]);
     }
-    assert_eq!(stat(client, "get_unavailable"), 20);
+    assert_eq!(stat(client, "get_unavailable"), 21);
 
     nodes[2].restart();
     eventually("the shard is back", || client.say(&format!("mg {HIGH}")) == "HD");
+    assert_eq!([stat(client, "noreply_errors"), entry.number("proxy_uncertain")], [0, 0]);
     for key in &deleted {
         eventually("the delete runs", || client.say(&format!("mg {key}")) == "EN");
     }
