@@ -99,11 +99,12 @@ fn its_connections_outlive_the_primary() {
 #[test]
 fn a_new_primary_waits_for_its_subscribers_after_a_failure() {
     simulate!();
+    // The entry node's pause must stay under 5 s, after which its subscribers are disconnected.
     let options =
-        ["--cluster-failover-timeout", "5000", "--cluster-node-timeout", "60000", "--proxy-timeout", "50000"];
+        ["--cluster-failover-timeout", "2000", "--cluster-node-timeout", "60000", "--proxy-timeout", "50000"];
     let mut nodes = Cluster::start(SERVER, Shape::Single(3), &options);
     eventually("the timeout is agreed", || {
-        nodes[0].run("CONFIG GET cluster-failover-timeout").contains("5000")
+        nodes[0].run("CONFIG GET cluster-failover-timeout").contains("2000")
     });
     let entry = sidecar(&nodes, &[]);
     let subscriber = &mut subscribe(&entry);
