@@ -12,6 +12,7 @@
 //!   as late as the others: clients slow down to what the replicas can take, and are not refused.
 //! - A member of the in-sync set that cannot go on from where it is starts anew, and holds nothing meanwhile: it is
 //!   taken out of the set first, and greets again. So is one that says that its life is about to end.
+//! - A resync discards the replica's data. So the last old copy stays until another replica is in sync, if one can be.
 //! - With `appendfsync always` a member, the primary too, counts as holding only what it has synced. Under any policy a
 //!   replica with an append log syncs before it joins the in-sync set. One with snapshots alone first stores what
 //!   migrations have asked for.
@@ -235,8 +236,9 @@ impl Primary {
         };
         let in_sync = self.peers.get(hello.member).is_some_and(|peer| peer.required)
             && !own.rules().broken(Mutation::CopyInSync);
-        let silent_ms = own.timings().shrink_ms;
-        let busy = self.peers.is_copying(now, silent_ms);
+        let has_copy = hello.log.history() == own.log.history();
+        let busy = self.peers.is_copying(now, own.timings().shrink_ms)
+            || (has_copy && self.peers.needs_copy_of(hello.member, now, own.timings()));
         let Some(peer) = self.peers.get_mut(hello.member) else { return };
         let (to, session) = (hello.member, hello.session);
         peer.stage = match kind {
@@ -246,6 +248,7 @@ impl Primary {
             SyncKind::Slots { .. } | SyncKind::Full if busy => Stage::Unknown,
             SyncKind::Slots { .. } | SyncKind::Full => Stage::Copying,
         };
+        peer.note_handshake(now, has_copy);
         match peer.stage {
             Stage::Streaming => {
                 out.push(sync(own, to, session, kind));
@@ -275,7 +278,8 @@ impl Primary {
                 return;
             }
             Pledge::Promise(sent) if sent <= now && self.lease_from.is_none_or(|from| sent > from) => {
-                peer.promised = peer.promised.max(Some((sent, lease_ms)));
+                let promised_at = peer.primary_clock.at_receipt(sent, ack.sent, now);
+                peer.promised = peer.promised.max(Some((promised_at, lease_ms)));
             }
             Pledge::Promise(_) | Pledge::Nothing => {}
             Pledge::Release(sent) => peer.released = peer.released.max(Some(sent)),
@@ -287,10 +291,8 @@ impl Primary {
         peer.heard = now;
         peer.heard_sent = peer.heard_sent.max(Some(ack.sent));
         if let (Some(offset), Stage::Copying | Stage::Streaming) = (ack.offset, peer.stage) {
-            peer.stage = Stage::Streaming;
+            peer.note_acked(offset, end, &self.marks, own.timings());
             peer.synced = ack.synced;
-            peer.acked = peer.acked.max(Some(offset));
-            peer.covered = peer.covered.max(peer.acked.and_then(|acked| self.marks.covered(acked)));
         }
         self.tick_handover(own, now, out);
         self.advance(own, now, out);

@@ -19,7 +19,7 @@
 //!
 //! Suspicion counts from when the primary last heard this node, told by its own time coming back. So it covers both
 //! directions: a primary that sends but hears nothing cannot commit, and is no better than a silent one. Who is suspected is
-//! promised nothing more.
+//! promised nothing more. The time that an append spends in a queue is not silence.
 
 use nuthatch_proto::ids::ReplicationOffset;
 
@@ -29,7 +29,7 @@ use super::message::{
     Ack, Append, Fence, FenceAnswer, Fenced, Message, Pledge, Session, Suspect, Sync, SyncKind,
 };
 use super::position::{History, Log, Position};
-use super::timing::{Time, Timings};
+use super::timing::{PrimaryClock, Time, Timings};
 use crate::mutation::Mutation;
 
 /// The primary may learn of its promotion a moment later than its replicas do: the second greeting comes soon, the next
@@ -63,6 +63,7 @@ pub(super) struct Replica {
     heard: Time,
     /// This node's time of the last answer that the primary is known to have heard.
     heard_back: Time,
+    primary_clock: PrimaryClock,
     suspected: Option<Time>,
     /// Until when it promises nothing new: its primary is being replaced on an operator's word.
     withholds_until: Time,
@@ -73,7 +74,15 @@ pub(super) struct Replica {
 impl Replica {
     pub(super) fn new(now: Time) -> Self {
         let link = Link::Greeting { again: now, wait_ms: FIRST_WAIT_MS, timeout: now };
-        Self { link, heard: now, heard_back: now, suspected: None, withholds_until: now, failed_resyncs: 0 }
+        Self {
+            link,
+            heard: now,
+            heard_back: now,
+            primary_clock: PrimaryClock::default(),
+            suspected: None,
+            withholds_until: now,
+            failed_resyncs: 0,
+        }
     }
 
     pub(super) fn silence_ms(&self, now: Time) -> u64 {
@@ -222,10 +231,13 @@ impl Replica {
             Link::Streaming => Some(self.take(own, &append, out)),
         };
         self.heard = now;
-        if let Some(heard) = append.heard {
-            self.heard_back = self.heard_back.max(heard.min(now));
-        }
         let timings = own.settings.timings;
+        // The primary removes a replica long before its queue is this long.
+        let latest = append.sent.after(timings.slow_ms.saturating_mul(2));
+        let queued_ms = self.primary_clock.at_receipt(append.sent, now, latest).since(append.sent);
+        if let Some(heard) = append.heard {
+            self.heard_back = self.heard_back.max(heard.after(queued_ms).min(now));
+        }
         let pledge = match append.resigned {
             true => {
                 own.promise.release(now, append.epoch, append.sent);

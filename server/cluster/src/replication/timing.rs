@@ -9,6 +9,9 @@
 //! Members learn of a new `L` at different times. So each promise names the `L` that it covers, and the primary counts on the
 //! shorter of that and its own. A promise that was given is never shortened.
 //!
+//! On a link that has just slowed down, a ping waits behind data for longer than a lease. So both sides infer how far the
+//! primary's clock had got when the replica answered ([`PrimaryClock`]), and the primary counts from there.
+//!
 //! The rates of two clocks may differ by 1 %. If they differ by more the damage is a stale read, never a lost write.
 //!
 //! Times are milliseconds of the machine's lease clock (CLOCK_BOOTTIME, which goes on in a suspended machine), handed in
@@ -161,6 +164,34 @@ impl Promise {
     }
 }
 
+/// A lower bound on the primary's clock, inferred from a replica's.
+///
+/// A message is received after it was sent. From then on, the primary's clock advances by at least 98 % of what the replica's does.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct PrimaryClock {
+    /// The two times of the message that gives the highest bound.
+    sample: Option<(Time, Time)>,
+}
+
+impl PrimaryClock {
+    /// The least that the primary's clock showed when the replica, at `received`, took a message that was sent at `sent`.
+    /// A bound beyond `latest` means that one clock has stopped or jumped, so the earlier messages no longer count.
+    pub(super) fn at_receipt(&mut self, sent: Time, received: Time, latest: Time) -> Time {
+        if let Some((first_sent, first_received)) = self.sample {
+            if received < first_received {
+                return sent;
+            }
+            let elapsed_ms = received.since(first_received);
+            let inferred = first_sent.after(elapsed_ms - elapsed_ms.div_ceil(50));
+            if sent < inferred && inferred <= latest {
+                return inferred;
+            }
+        }
+        self.sample = Some((sent, received));
+        sent
+    }
+}
+
 /// How many moments are remembered: with one for each tick, more than two default leases are long.
 const MARKS_MAX: usize = 128;
 
@@ -174,7 +205,12 @@ impl Marks {
         if self.0.back().is_some_and(|(_, last)| *last == end) {
             self.0.pop_back();
         } else if self.0.len() >= MARKS_MAX {
-            self.0.pop_front();
+            // A replica on a slow link is seconds behind, and its progress must still show.
+            let mut is_kept = true;
+            self.0.retain(|_| {
+                is_kept = !is_kept;
+                is_kept
+            });
         }
         self.0.push_back((now, end));
     }
@@ -223,8 +259,36 @@ mod tests {
         }
         assert_eq!(marks.covered(ReplicationOffset(199 * 7)), Some(Time(9_950)));
         assert_eq!(marks.covered(ReplicationOffset(199 * 7 - 1)), Some(Time(9_900)));
-        assert_eq!(marks.covered(ReplicationOffset(7)), None, "too long ago to be remembered");
-        assert_eq!(marks.0.len(), MARKS_MAX);
+        assert_eq!(marks.covered(ReplicationOffset(20 * 7)), Some(Time(950)), "old marks are further apart");
+        assert!(marks.0.len() <= MARKS_MAX);
+    }
+
+    #[test]
+    fn the_inferred_clock_is_never_ahead_and_ignores_queues() {
+        for seed in 0..200 {
+            let mut state = seed;
+            let mut draw = |bound: u64| nuthatch_proto::splitmix::next(&mut state) % bound;
+            let replica_rate = 990 + draw(21);
+            let mut clock = PrimaryClock::default();
+            let mut arrival_us = 0;
+            for number in 0..100 {
+                let sent_us = number * 50_000 + draw(1_000);
+                let queue_us = if number == 0 { 0 } else { draw(3_000_000) };
+                arrival_us = arrival_us.max(sent_us + queue_us);
+                let received = Time(7_777 + arrival_us * replica_rate / 1_000_000);
+                let inferred = clock.at_receipt(Time(sent_us / 1_000), received, Time::NEVER);
+                let actual = arrival_us / 1_000;
+                assert!(inferred.0 <= actual && actual - inferred.0 <= 3 + actual * 3 / 100, "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_inferred_clock_restarts_after_the_primarys_has_stopped() {
+        let mut clock = PrimaryClock::default();
+        clock.at_receipt(Time(100), Time(1_000), Time(101));
+        assert_eq!(clock.at_receipt(Time(150), Time(9_000), Time(151)), Time(150));
+        assert_eq!(clock.at_receipt(Time(160), Time(9_100), Time(900)), Time(248));
     }
 
     #[test]

@@ -9,8 +9,22 @@ use nuthatch_proto::ids::ReplicationOffset;
 
 use super::super::disk::Synced;
 use super::super::message::{Hello, Session};
-use super::super::timing::{Time, Timings};
+use super::super::timing::{Marks, PrimaryClock, Time, Timings};
 use crate::topology::{Grant, Shard};
+
+/// After this many resyncs of one replica have failed, another one no longer waits for it.
+const RESYNC_ATTEMPTS: u32 = 3;
+
+/// What a peer's data is worth if the primary fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Data {
+    /// Nothing. It has begun that many resyncs in a row.
+    Missing { attempts: u32 },
+    /// A whole copy that cannot be brought up to date.
+    Stale,
+    /// A whole copy that has followed the log since then.
+    Following { since: Time },
+}
 
 /// How a peer gets the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +45,8 @@ pub(super) struct Peer {
     pub(super) grant: Grant,
     /// Whether nothing is committed without it.
     pub(super) required: bool,
+    /// Whether the metadata has it in the in-sync set. It is required from the proposal on.
+    is_in_sync: bool,
     pub(super) session: Session,
     pub(super) stage: Stage,
     /// What it holds, as it said in this conversation.
@@ -41,7 +57,11 @@ pub(super) struct Peer {
     pub(super) caught_up: Option<ReplicationOffset>,
     /// The last moment whose whole log it is known to hold.
     pub(super) covered: Option<Time>,
-    /// When what it last promised for was sent, and how long a lease that promise covers.
+    /// The most bytes that it has lacked since it last kept up.
+    peak_lag: u64,
+    data: Data,
+    pub(super) primary_clock: PrimaryClock,
+    /// When it last promised, at the earliest, and how long a lease that promise covers.
     pub(super) promised: Option<(Time, u64)>,
     /// When the resignation that it took note of was sent.
     pub(super) released: Option<Time>,
@@ -55,17 +75,65 @@ impl Peer {
         Self {
             grant,
             required: false,
+            is_in_sync: false,
             session: Session(0),
             stage: Stage::Unknown,
             acked: None,
             synced: Synced::NoBase,
             caught_up: None,
             covered: None,
+            peak_lag: 0,
+            data: Data::Stale,
+            primary_clock: PrimaryClock::default(),
             promised: None,
             released: None,
             heard: now,
             heard_sent: None,
         }
+    }
+
+    /// Its handshake was answered, as `stage` says.
+    pub(super) fn note_handshake(&mut self, now: Time, has_copy: bool) {
+        let attempts = if let Data::Missing { attempts } = self.data { attempts } else { 0 };
+        self.data = match self.stage {
+            Stage::Streaming if matches!(self.data, Data::Following { .. }) && !self.required => self.data,
+            Stage::Streaming => Data::Following { since: now },
+            Stage::Copying => Data::Missing { attempts: attempts.saturating_add(1) },
+            Stage::Unknown | Stage::Leaving if has_copy => Data::Stale,
+            Stage::Unknown | Stage::Leaving => Data::Missing { attempts },
+        };
+    }
+
+    /// It has just said that it holds the log up to `offset`. The log ends at `end`.
+    pub(super) fn note_acked(
+        &mut self,
+        offset: ReplicationOffset,
+        end: ReplicationOffset,
+        marks: &Marks,
+        timings: &Timings,
+    ) {
+        if self.stage == Stage::Copying || self.required {
+            self.data = Data::Following { since: self.heard };
+        }
+        self.stage = Stage::Streaming;
+        let lag = end.0.saturating_sub(self.acked.unwrap_or(offset).0);
+        self.acked = self.acked.max(Some(offset));
+        self.covered = self.covered.max(self.acked.and_then(|acked| marks.covered(acked)));
+        self.peak_lag = if self.is_outrun(timings) { self.peak_lag.max(lag) } else { 0 };
+    }
+
+    /// Whether it is outside the in-sync set, and can be expected to join.
+    fn is_recovering(&self, now: Time, timings: &Timings) -> bool {
+        // It waits for up to `copy_ms` between two attempts.
+        let is_present = now.since(self.heard) < timings.copy_ms.saturating_mul(2);
+        let has_prospects = match self.data {
+            Data::Missing { attempts } => {
+                attempts < RESYNC_ATTEMPTS || (attempts == RESYNC_ATTEMPTS && self.stage == Stage::Copying)
+            }
+            Data::Stale => false,
+            Data::Following { since } => self.stage == Stage::Streaming && now.since(since) < timings.slow_ms,
+        };
+        !self.is_in_sync && is_present && has_prospects
     }
 
     /// Whether it is in a conversation in which it can be sent something.
@@ -82,7 +150,9 @@ impl Peer {
         let acked = self.acked.unwrap_or(kept.end);
         let lacks = kept.end.0.saturating_sub(acked.0);
         let lacks_much = lacks > timings.lag_bytes_max && acked < kept.start;
-        let allowed_ms = 2 * timings.lease_ms + (lacks / timings.pace_bytes).min(timings.slow_ms);
+        // The end of a burst is as old as the whole burst took to send.
+        let transfer_ms = lacks.max(self.peak_lag) / timings.pace_bytes;
+        let allowed_ms = 2 * timings.lease_ms + transfer_ms.min(timings.slow_ms);
         let is_slow = self.covered.is_some_and(|covered| now.since(covered) > allowed_ms);
         now.since(self.heard) >= timings.shrink_ms || lacks_much || is_slow
     }
@@ -147,6 +217,7 @@ impl Peers {
             }
         }
         for peer in &mut self.0 {
+            peer.is_in_sync = shard.is_in_sync(peer.grant);
             let before = std::mem::replace(&mut peer.required, required(peer.grant));
             if peer.required && !before {
                 (peer.heard, peer.caught_up) = (now, None);
@@ -182,6 +253,13 @@ impl Peers {
     /// Whether somebody fetches slots, and is not silent.
     pub(super) fn is_copying(&self, now: Time, silent_ms: u64) -> bool {
         self.0.iter().any(|peer| peer.stage == Stage::Copying && now.since(peer.heard) < silent_ms)
+    }
+
+    /// Whether that member's old copy is to stay, because no other replica is in sync yet and one is about to be.
+    pub(super) fn needs_copy_of(&self, member: Grant, now: Time, timings: &Timings) -> bool {
+        let others = || self.0.iter().filter(|peer| peer.grant.node != member.node);
+        let has_replica_in_sync = others().any(|peer| peer.is_in_sync && peer.stage == Stage::Streaming);
+        !has_replica_in_sync && others().any(|peer| peer.is_recovering(now, timings))
     }
 
     /// What every required member holds of a log with that end.
