@@ -10,7 +10,13 @@ use crate::limits::{Limits, MIB, RESERVED_FROM, Share, UNLIMITED};
 use crate::reservation::Reservations;
 
 /// The least history that the default backlog keeps.
-const HISTORY_MIN: u64 = 4 * MIB;
+pub const HISTORY_MIN: u64 = 4 * MIB;
+
+/// The most that in-sync replicas may lack before writes wait. It fills the largest window twice.
+const IN_SYNC_LAG_MAX: u64 = 16 * MIB;
+
+/// The most that a backlog keeps for them beyond its size. Only requests that are running, and eviction, can add so much.
+const PINNED_MAX: u64 = 1024 * MIB;
 
 /// How long the demand of a replica holds. It repeats it at least once a second.
 const REPLICA_DEMAND_LIFETIME: Duration = Duration::from_millis(1500);
@@ -471,6 +477,17 @@ impl<P: Process> Budget<P> {
         let share = if grows { Share::Lag.of(limits.lowest()) as usize } else { 0 };
         let size = self.backlog_size(configured.max(share));
         BacklogSize { history: size.history.min(configured), ..size }
+    }
+
+    /// How many bytes of the log in-sync replicas may lack before writes wait, whatever the backlog's size.
+    pub fn in_sync_lag(&self) -> u64 {
+        self.process_limit()
+            .map_or(IN_SYNC_LAG_MAX, |limit| Share::Lag.of(limit).clamp(HISTORY_MIN, IN_SYNC_LAG_MAX))
+    }
+
+    /// How many bytes the log keeps for them at most.
+    pub fn pinned_backlog(&self) -> u64 {
+        self.process_limit().map_or(PINNED_MAX, |limit| Share::Backlog.of(limit).min(PINNED_MAX))
     }
 
     /// What the backlogs would drop for data that cannot be evicted.

@@ -11,7 +11,7 @@ mod reservation;
 #[cfg(test)]
 mod tests;
 
-pub use budget::{Account, BacklogSize, Budget, Process};
+pub use budget::{Account, BacklogSize, Budget, HISTORY_MIN, Process};
 pub use controller::{Admission, DataState, Event, ProcessState, Report};
 pub use limits::{LARGE, Limits, RESERVED_FROM, STALL_TIMEOUT, Share, UNLIMITED};
 pub use reservation::{Lane, Load, Reservation};

@@ -9,7 +9,7 @@ pub use crate::intent::reconcile::{Step, next_steps};
 pub use crate::intent::request::Plan;
 pub use crate::placement::replicas::assign_replicas;
 pub use crate::placement::single::form_single_shard;
-pub use crate::replication::flow::{Flow, Lag};
+pub use crate::replication::flow::{DELAY_MAX_MS, Flow, Lag};
 pub use crate::topology::change::kinds::TopologyChange;
 pub use crate::topology::ports::PortKind;
 pub use crate::topology::property::{Property, Seeds};

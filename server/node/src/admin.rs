@@ -336,6 +336,7 @@ pub(crate) async fn wait(
         | Deferral::Forwarding
         | Deferral::Position
         | Deferral::Memory
+        | Deferral::Replicas
         | Deferral::Receipts
         | Deferral::Element
         | Deferral::Conflict(_)

@@ -43,6 +43,7 @@ use self::handshake::{Handshake, Heard, Introduction, Position, Unwilling};
 use self::stream::{Over, Place};
 use self::transfer::Failed;
 use self::wire::{Broken, Duty, Wire};
+use crate::cluster::shard::reign::Threshold;
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
 use crate::effects::feed::backlog;
@@ -98,6 +99,16 @@ enum Ended {
          REPLICAOF NO ONE, or replace them with REPLICAOF host port"
     )]
     OtherHistory,
+}
+
+/// An import waits for the shard's in-sync replicas, as clients' writes do. A joining one could overflow the source's buffer.
+fn await_replicas(node: &Node) {
+    let Some(cluster) = &node.cluster else { return };
+    let reign = &cluster.replication().reign;
+    while reign.is_throttled(Threshold::InSyncLimit, node.effects.log.tip()) && !node.is_ending() {
+        reign.hurry();
+        thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// The slots whose keys this node takes: all of them but in a cluster.

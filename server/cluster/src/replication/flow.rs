@@ -2,13 +2,13 @@
 //!
 //! A replica that is slower than the writers would fall out of the backlog, and resync for ever. So the writers get half of the
 //! bytes that a joining replica takes, and the other half copies slots or shortens its lag. The result is a *write limit*: an offset
-//! beyond which the replies to writes wait, as they wait for the commit offset when an in-sync replica is outrun.
+//! beyond which writes wait before they run.
 //!
 //! What a replica can cost the writers is bounded:
 //!
 //! - Bursts are free, up to a quarter of the backlog's unused capacity.
 //! - Progress buys time, at [`Timings::pace_bytes`]. The limit lapses for a replica that stops or trickles.
-//! - No reply waits for longer than [`DELAY_MAX_MS`].
+//! - No write waits for longer than [`DELAY_MAX_MS`], and a very large one delays the next ones for no longer.
 
 use super::timing::{Time, Timings};
 use crate::window::Window;
@@ -20,7 +20,7 @@ const WINDOW_MIN: u64 = 256 * 1024;
 pub(super) const STALL_MAX_MS: u64 = 1_000;
 
 /// Clients would take a longer wait for an outage.
-pub(super) const DELAY_MAX_MS: u64 = 2_000;
+pub const DELAY_MAX_MS: u64 = 2_000;
 
 /// Where a joining replica is in the primary's log.
 #[derive(Debug, Clone, Copy)]

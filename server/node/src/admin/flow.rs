@@ -64,6 +64,8 @@ pub(crate) enum Deferral {
     Position,
     /// The memory controller's next step.
     Memory,
+    /// Replicas that lack too much of the log for another write.
+    Replicas,
     /// An element for a blocking command. The session has the registration.
     Element,
     /// Its own script, which is suspended.
@@ -102,6 +104,7 @@ impl Deferral {
                 | Self::Forwarding
                 | Self::Position
                 | Self::Memory
+                | Self::Replicas
                 | Self::Step
                 | Self::Query
         )
@@ -139,6 +142,7 @@ impl Deferral {
             | Self::Forwarding
             | Self::Position
             | Self::Memory
+            | Self::Replicas
             | Self::Step
             | Self::Query
             | Self::Script

@@ -27,6 +27,7 @@ use super::{eviction, route};
 use crate::admin::client::command_name;
 use crate::admin::{Deferral, Flow, pause, pubsub, sentinel};
 use crate::clients::pause::Concern;
+use crate::cluster::shard::reign::Threshold;
 use crate::state::Node;
 use crate::state::role::{LOADING, Primary, READ_ONLY};
 use crate::state::session::Session;
@@ -67,6 +68,7 @@ pub(super) fn is_open(env: &Env<'_>, session: &Session) -> bool {
         && !env.busy
         && !node.effects.is_closed()
         && !node.pause.is_on(env.now)
+        && !is_throttled(env)
         && session.multi.queue.is_none()
         && session.tracker.is_none()
         && session.proxy.is_none()
@@ -112,6 +114,10 @@ fn from_client(
         }
         check_limits(env, session, side, command)?;
     }
+    if is_throttled(env) && !session.wait.has_waited_for_replicas && may_write(node, session, command) {
+        session.last_command = counters::place(spec);
+        return Ok(Some(Flow::Defer(Deferral::Replicas)));
+    }
     if env.is_open {
         return Ok(None);
     }
@@ -140,6 +146,22 @@ fn from_client(
         return Ok(Some(Flow::Defer(Deferral::Paused)));
     }
     if session.reads.any() { freshness::check(env, session, command) } else { Ok(None) }
+}
+
+/// Whether replicas lack so much of the log that writes wait.
+#[inline]
+fn is_throttled(env: &Env<'_>) -> bool {
+    let Some(view) = &env.view else { return false };
+    view.replication.reign.is_throttled(Threshold::WriteLimit, env.thread.node.effects.log.tip())
+}
+
+/// Whether the command may add to the log now.
+#[cold]
+fn may_write(node: &Node, session: &Session, Command { spec, args, .. }: Command<'_>) -> bool {
+    let is_queued = session.multi.queue.is_some() && !ends_transaction(spec);
+    !is_queued
+        && spec.group != Group::PubSub
+        && pause::concerned(spec, args, session, &node.scripts) == Concern::Writes
 }
 
 /// The Sentinel port has no command on data, so it answers during a pause or a long script.

@@ -103,6 +103,12 @@ impl Deferred {
         } else if self.command == Deferral::Memory {
             super::memory::wait(thread, session).await;
             Flow::Done
+        } else if self.command == Deferral::Replicas {
+            if let Some(cluster) = &thread.node.cluster {
+                thread.waiting.await_write_limit(&cluster.replication().reign, session.client.id).await;
+            }
+            session.wait.has_waited_for_replicas = true;
+            Flow::Done
         } else if self.command == Deferral::Receipts {
             *held = outcome::answer(&thread.node, args.at(2), replies).await;
             Flow::Done

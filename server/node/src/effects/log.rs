@@ -1,7 +1,8 @@
 //! The log of this node's shard: the newest records of effects, by their offsets.
 //!
 //! A record is made under the lock of its slot, so the records of one slot are in the order of its changes. The log is
-//! bounded (`repl-backlog-size`): what is appended pushes the oldest out, and whoever still needed that takes slots anew.
+//! bounded (`repl-backlog-size`): what is appended pushes the oldest out, unless a replica has [pinned](EffectLog::pin) it.
+//! Any other reader that still needed it must resync.
 //! A primary's log grows by what its clients change, a replica's by what it was sent ([`EffectLog::extend`]); so a replica that is
 //! promoted can go on with those who followed the same primary.
 //!
@@ -126,6 +127,17 @@ impl EffectLog {
         ring.capacity = bytes.max(CHUNK);
         ring.trim();
         self.note(&ring);
+    }
+
+    /// Keeps the records from that offset on, even beyond the capacity. The caller makes writers wait, which bounds them.
+    pub(crate) fn pin(&self, offset: Option<ReplicationOffset>) {
+        let mut ring = self.ring.lock();
+        ring.pinned = offset.map(|offset| offset.0);
+        let start = ring.start();
+        ring.trim();
+        if ring.start() != start {
+            self.note(&ring);
+        }
     }
 
     /// Gives up the records before that offset, a chunk at a time.

@@ -367,6 +367,7 @@ impl<'a> Connection<'a> {
         let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
         let turn = Batch::new(thread, session, engine).attaching().run_again(args, replies);
+        session.wait.has_waited_for_replicas = false;
         if !matches!(&turn, Turn::Wait(deferred) if matches!(deferred.command, Deferral::Memory | Deferral::Step))
         {
             session.wait.memory = MemoryWait::default();
@@ -424,7 +425,7 @@ impl<'a> Connection<'a> {
         let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
         let Self { thread, links, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
-        let on_eof = if deferred.command == Deferral::Memory {
+        let on_eof = if matches!(deferred.command, Deferral::Memory | Deferral::Replicas) {
             OnEof::Unnoticed
         } else {
             if deferred.command != Deferral::Step && session.wait.search().is_none() {

@@ -66,7 +66,7 @@ pub(super) enum OnEof {
     Continue,
     /// The wait could last for ever, or hand an element to a client that is gone.
     Close,
-    /// The wait is for memory, so nothing is read.
+    /// The wait is for memory or replicas, so nothing is read.
     Unnoticed,
 }
 

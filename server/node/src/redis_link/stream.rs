@@ -191,6 +191,7 @@ impl Reading<'_, '_, '_> {
             }
             crate::sys::allocator::collect();
             headroom::pause_applying();
+            super::await_replicas(&self.thread.node);
             self.apply(&mut pulse)?;
             let patience = self.patience();
             match pulse.beat(clock::monotonic(), patience) {

@@ -117,6 +117,7 @@ impl Read for Incoming<'_, '_> {
         if Resigned::check(&self.node.engine).is_err() {
             return Err(io::Error::other(Resigned));
         }
+        super::await_replicas(self.node);
         match spoken.and_then(|()| self.await_some()) {
             Ok(within) => {
                 let len = within.min(out.len());
@@ -151,6 +152,7 @@ impl Read for Staged<'_, '_> {
             let _ = self.wire.send(b"\n", Duration::from_secs(1));
             self.pulse.spoke(clock::monotonic());
         }
+        super::await_replicas(self.node);
         self.file.read(out)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub(crate) enum Total {
     ReplicationBytesIn,
     ReplicationBytesOut,
-    /// For how long the replies to writes have waited for joining replicas.
+    /// For how long writes had to wait for replicas.
     WritesThrottledMilliseconds,
     MigrationBytesIn,
     MigrationBytesOut,

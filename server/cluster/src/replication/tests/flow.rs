@@ -89,8 +89,8 @@ struct World {
     cursor: u64,
     acked: Option<u64>,
     copied: u64,
-    /// The offsets of the writes whose replies wait, and since when.
-    waiting: VecDeque<(u64, Time)>,
+    /// Since when each write waits to run.
+    waiting: VecDeque<Time>,
     longest_wait_ms: u64,
     last_wait: Time,
 }
@@ -141,16 +141,19 @@ impl World {
         let lag = Lag { end: self.end, needed, capacity: BACKLOG, has_slots: self.acked.is_some() };
         let limit =
             self.flow.write_limit(self.now, self.setup.is_throttled.then_some(lag)).unwrap_or(u64::MAX);
-        while let Some((_, since)) = pop_if(&mut self.waiting, |(offset, _)| *offset <= limit) {
+        let is_overdue = |since: &Time| self.now.since(*since) >= DELAY_MAX_MS;
+        while let Some(since) = pop_if(&mut self.waiting, |since| self.end <= limit || is_overdue(since)) {
+            self.end += self.setup.pipeline;
             self.longest_wait_ms = self.longest_wait_ms.max(self.now.since(since));
             self.last_wait = self.now;
         }
         self.write_credit = self.write_credit.min(self.setup.pipeline) + self.setup.write_rate;
         while self.waiting.len() < self.setup.writers && self.write_credit >= self.setup.pipeline {
             self.write_credit -= self.setup.pipeline;
-            self.end += self.setup.pipeline;
             if self.end > limit {
-                self.waiting.push_back((self.end, self.now));
+                self.waiting.push_back(self.now);
+            } else {
+                self.end += self.setup.pipeline;
             }
         }
     }

@@ -737,6 +737,7 @@ impl Core {
             usize::try_from(offset.0.saturating_sub(from.0)).unwrap_or(usize::MAX)
         };
         let records = records.get(at(start)..at(end)).map(|part| records.slice_ref(part)).unwrap_or_default();
+        self.effects.log.pin(self.uncommitted_from());
         self.applier.apply(start, records);
         self.align();
     }

@@ -5,7 +5,8 @@
 //! it has. So slots are copied a few at a time while clients go on ([`copier`]).
 //!
 //! Nothing is made ready before what was is on its way ([`queue`]). A [`Flow`] sizes the window, and slows the writers for a
-//! replica that joins. One that is stuck falls out of the backlog (`repl-backlog-size`); then the session ends and it resyncs.
+//! replica that joins. The log keeps what an in-sync replica lacks. Any other that is stuck falls out of the backlog
+//! (`repl-backlog-size`); then the session ends and it resyncs.
 //!
 //! Invariants: frames are whole and in order; one conversation for each life, the newest; the memory of one is bounded by
 //! the backlog and the longest record, and before cluster version 3 by the largest slot.
@@ -14,6 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nuthatch_budget::HISTORY_MIN;
 use nuthatch_cluster::internal::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
@@ -485,7 +487,7 @@ impl Core {
 
     /// The replica may have to queue a whole window, so a small node gets a small one.
     fn window_max(&self) -> u64 {
-        self.backlog_size().history as u64
+        self.backlog_size().history.max(HISTORY_MIN as usize) as u64
     }
 
     /// Whether more records follow at once, and no client gains from an acknowledgement before them.

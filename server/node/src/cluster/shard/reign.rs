@@ -56,8 +56,10 @@ pub(crate) struct Reign {
     takes_none: AtomicBool,
     /// Replicas in sync do not keep up.
     is_outrun: AtomicBool,
-    /// The replies to writes beyond this offset wait for a joining replica.
+    /// Writes wait before they run while the log ends beyond this offset.
     write_limit: AtomicU64,
+    /// The same without regard to joining replicas.
+    in_sync_limit: AtomicU64,
     /// Its lease has been over for too long.
     is_cut_off: AtomicBool,
     confirmed: Confirmed,
@@ -82,18 +84,23 @@ struct Publisher {
     hope: Patience,
 }
 
-/// An offset of the log that replies wait for.
+/// An offset of the log that replies or writes wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Threshold {
+pub(crate) enum Threshold {
     Commit,
     WriteLimit,
+    InSyncLimit,
+}
+
+impl Threshold {
+    pub(super) const ALL: [Self; 3] = [Self::Commit, Self::WriteLimit, Self::InSyncLimit];
 }
 
 /// What wakes a thread that holds replies back.
 #[derive(Debug)]
 pub(crate) struct Bell {
     /// The least offset that somebody there waits for, by [`Threshold`].
-    wanted: [AtomicU64; 2],
+    wanted: [AtomicU64; 3],
     rung: Notify,
 }
 
@@ -141,6 +148,7 @@ impl Default for Reign {
             takes_none: AtomicBool::new(false),
             is_outrun: AtomicBool::new(false),
             write_limit: never(),
+            in_sync_limit: never(),
             is_cut_off: AtomicBool::new(false),
             confirmed: Confirmed::default(),
             alarms: AtomicU64::new(0),
@@ -228,34 +236,33 @@ impl Reign {
         if seen.reign == stake.reign + 1 && self.was_handed_over(stake.reign) {
             return Verdict::Send;
         }
-        match stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
-        {
-            Verdict::Send if self.is_throttled(stake, end) => Verdict::Wait,
-            verdict @ (Verdict::Send | Verdict::Wait | Verdict::Doubt) => verdict,
-        }
+        stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
     }
 
-    /// Whether those replies wait for a joining replica.
+    /// Whether writes wait for that limit while the log ends at `end`. A primary that is cut off refuses them instead.
     #[inline]
-    pub(super) fn is_throttled(&self, stake: &Stake, end: ReplicationOffset) -> bool {
-        stake.wrote && stake.offset.min(end) > self.write_limit()
+    pub(crate) fn is_throttled(&self, limit: Threshold, end: ReplicationOffset) -> bool {
+        end > self.offset_of(limit) && !self.is_shut(false)
     }
 
-    /// How far the log may grow before its writers wait for a joining replica.
+    /// How far the log may grow before its writers wait for a replica.
     #[inline]
     pub(crate) fn write_limit(&self) -> ReplicationOffset {
         ReplicationOffset(self.write_limit.load(Ordering::SeqCst))
     }
 
-    /// Sets that limit. The next [`Self::publish`] wakes the writers.
-    pub(in crate::cluster) fn limit_writes(&self, limit: Option<u64>) {
-        self.write_limit.store(limit.unwrap_or(u64::MAX), Ordering::SeqCst);
+    /// Sets both limits. The next [`Self::publish`] wakes the writers.
+    pub(in crate::cluster) fn limit_writes(&self, limit: u64, in_sync_limit: u64) {
+        self.write_limit.store(limit, Ordering::SeqCst);
+        self.in_sync_limit.store(in_sync_limit, Ordering::SeqCst);
     }
 
+    #[inline]
     pub(super) fn offset_of(&self, threshold: Threshold) -> ReplicationOffset {
         match threshold {
             Threshold::Commit => self.confirmed(),
             Threshold::WriteLimit => self.write_limit(),
+            Threshold::InSyncLimit => ReplicationOffset(self.in_sync_limit.load(Ordering::SeqCst)),
         }
     }
 
@@ -298,7 +305,7 @@ impl Reign {
 
     /// One more thread that holds replies back.
     pub(crate) fn bell(&self) -> Arc<Bell> {
-        let bell = Arc::new(Bell { wanted: [NOTHING; 2].map(AtomicU64::new), rung: Notify::new() });
+        let bell = Arc::new(Bell { wanted: [NOTHING; 3].map(AtomicU64::new), rung: Notify::new() });
         let mut bells = self.bells.lock();
         // One that nobody else has is of a thread that has ended.
         bells.retain(|bell| Arc::strong_count(bell) > 1);
@@ -327,7 +334,7 @@ impl Reign {
         let is_outrun = rule.as_ref().is_some_and(|rule| rule.standing.holds_back(now)) && !serves_on;
         alarm |= set(&self.is_outrun, is_outrun);
         alarm |= set(&self.is_cut_off, publisher.patience.is_over(now, lease_until));
-        set(&self.takes_none, publisher.hope.is_over(now, allowed(writable_until)));
+        alarm |= set(&self.takes_none, publisher.hope.is_over(now, allowed(writable_until)));
         self.lease_until.store(lease_until.0, Ordering::SeqCst);
         self.async_until.store(allowed(lease_until).0, Ordering::SeqCst);
         if let Some(rule) = &rule {
@@ -352,11 +359,11 @@ impl Reign {
         if alarm {
             self.alarms.fetch_add(1, Ordering::SeqCst);
         }
-        let reached = if alarm { NOTHING } else { commit };
-        let write_limit = if alarm { NOTHING } else { self.write_limit().0 };
+        let reached = [commit, self.write_limit().0, self.offset_of(Threshold::InSyncLimit).0];
         for bell in self.bells.lock().iter() {
-            bell.ring(Threshold::Commit, reached);
-            bell.ring(Threshold::WriteLimit, write_limit);
+            for threshold in Threshold::ALL {
+                bell.ring(threshold, if alarm { NOTHING } else { reached[threshold as usize] });
+            }
         }
     }
 }

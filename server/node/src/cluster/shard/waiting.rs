@@ -1,4 +1,5 @@
-//! The connections of one thread that hold their replies back until replicas have confirmed the log.
+//! The connections of one thread that hold their replies back until replicas have confirmed the log, or whose next write
+//! waits for the replicas to catch up.
 //!
 //! They are woken together: the thread that replicates rings once, however many of them may go on ([`Bell`]), and the rest is
 //! between tasks of one thread. A connection is here once for each offset that it waits for, so the list is as long as there
@@ -9,12 +10,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
+use nuthatch_cluster::internal::DELAY_MAX_MS;
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
 use nuthatch_proto::ids::ReplicationOffset;
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use super::Replication;
 use super::reign::{Bell, Reign, Threshold};
@@ -27,7 +32,7 @@ pub(crate) struct Waiting {
     bell: Option<Arc<Bell>>,
     effects: Arc<Effects>,
     /// For each [`Threshold`], by the offset that is waited for and the client.
-    connections: [RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>; 2],
+    connections: [RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>; 3],
     alarms: Cell<u64>,
     /// One of them has begun to wait.
     began: Notify,
@@ -49,22 +54,47 @@ impl Waiting {
         if let ready @ Poll::Ready(_) = decided() {
             return ready;
         }
-        let is_throttled = reign.is_throttled(stake, self.effects.log.tip());
-        let threshold = if is_throttled { Threshold::WriteLimit } else { Threshold::Commit };
-        self.connections[threshold as usize].borrow_mut().insert((stake.offset, client), waker.clone());
-        if let Some(bell) = &self.bell {
-            bell.want(threshold, stake.offset);
-            self.began.notify_one();
-        }
+        self.register(Threshold::Commit, (stake.offset, client), stake.offset, waker);
         // It may have come true between the look and the wish.
         decided()
+    }
+
+    /// Waits until a client's write may run. Writes go in the order in which they began to wait.
+    pub(crate) async fn await_write_limit(&self, reign: &Reign, client: u64) {
+        let place = (self.effects.log.tip(), client);
+        let below = |limit| {
+            poll_fn(move |cx| {
+                let end = self.effects.log.tip();
+                if reign.is_throttled(limit, end) {
+                    self.register(limit, place, end, cx.waker());
+                }
+                if reign.is_throttled(limit, end) { Poll::Pending } else { Poll::Ready(()) }
+            })
+        };
+        if timeout(Duration::from_millis(DELAY_MAX_MS), below(Threshold::WriteLimit)).await.is_err() {
+            below(Threshold::InSyncLimit).await;
+        }
+    }
+
+    fn register(
+        &self,
+        threshold: Threshold,
+        place: (ReplicationOffset, u64),
+        wanted: ReplicationOffset,
+        waker: &Waker,
+    ) {
+        self.connections[threshold as usize].borrow_mut().insert(place, waker.clone());
+        if let Some(bell) = &self.bell {
+            bell.want(threshold, wanted);
+            self.began.notify_one();
+        }
     }
 
     /// Wakes those who waited for an offset that is confirmed, or all if something else has changed.
     fn wake(&self, reign: &Reign, bell: &Bell) {
         let alarms = reign.alarms();
         let is_alarm = self.alarms.replace(alarms) != alarms;
-        for threshold in [Threshold::Commit, Threshold::WriteLimit] {
+        for threshold in Threshold::ALL {
             let mut connections = self.connections[threshold as usize].borrow_mut();
             while let Some(first) = connections.first_entry() {
                 if !is_alarm && first.key().0 > reign.offset_of(threshold) {

@@ -7,7 +7,7 @@
 //! longest one takes nobody's place, or whoever is a moment behind would have to begin anew for it.
 //!
 //! Invariants: the newest record is always there, however long it is; there are no more bytes than are to be kept, the longest record
-//! not counted.
+//! not counted. Pinned records stay beyond that, up to the budget's bound for them.
 
 use std::collections::VecDeque;
 
@@ -17,6 +17,7 @@ use parking_lot::MutexGuard;
 
 use super::Found;
 use super::open_chunk::OpenChunk;
+use crate::sys::memory::BUDGET;
 
 /// How many bytes a chunk has room for. What a replica is sent at a time is at most one, and each message costs.
 pub(crate) const CHUNK: usize = 256 * 1024;
@@ -61,6 +62,8 @@ pub(crate) struct Ring {
     /// Where the longest of the long records begins, and how long it is; 0 if there is none.
     longest: (u64, usize),
     pub(crate) capacity: usize,
+    /// Records from this offset on stay beyond the capacity.
+    pub(super) pinned: Option<u64>,
     pub(crate) end: u64,
     /// The memory of a chunk that was pushed out, to be filled again.
     spare: BytesMut,
@@ -84,6 +87,7 @@ impl Default for Ring {
             sealed: 0,
             longest,
             capacity: CHUNK,
+            pinned: None,
             end: 0,
             spare,
             copies: BytesMut::new(),
@@ -165,8 +169,10 @@ impl Ring {
             self.trim();
         }
         debug_assert!(
-            self.held <= self.capacity.saturating_add(self.longest.1) || self.chunks.len() <= 1,
-            "the backlog keeps to its capacity, apart from its longest and newest records"
+            self.held <= self.capacity.saturating_add(self.longest.1)
+                || self.chunks.len() <= 1
+                || self.is_oldest_pinned(),
+            "the backlog keeps to its capacity, apart from its longest, newest and pinned records"
         );
     }
 
@@ -201,7 +207,16 @@ impl Ring {
 
     /// Drops the oldest records until there are no more bytes than are to be kept.
     pub(crate) fn trim(&mut self) {
-        while self.held - self.longest.1 > self.capacity && self.drop_oldest() {}
+        while self.is_overfull() && self.drop_oldest() {}
+    }
+
+    fn is_overfull(&self) -> bool {
+        let len = self.held - self.longest.1;
+        len > self.capacity && (!self.is_oldest_pinned() || len as u64 > BUDGET.pinned_backlog())
+    }
+
+    fn is_oldest_pinned(&self) -> bool {
+        self.pinned.is_some_and(|offset| !self.oldest_ends_by(offset))
     }
 
     /// Releases the chunks that end by that offset. As many stay as new records have lately taken, so a steady stream of writes
@@ -227,10 +242,10 @@ impl Ring {
         while self.start() < enough && self.oldest_ends_by(offset) && self.drop_oldest() {}
     }
 
-    /// Frees so many bytes of the oldest records, whether they are needed or not.
+    /// Frees so many bytes of the oldest records, even if an absent consumer needs them.
     pub(super) fn shrink_by(&mut self, bytes: usize) {
         let goal = self.sealed.saturating_sub(bytes);
-        while self.sealed > goal && self.drop_oldest() {}
+        while self.sealed > goal && !self.is_oldest_pinned() && self.drop_oldest() {}
     }
 
     fn oldest_ends_by(&self, offset: u64) -> bool {
@@ -370,6 +385,19 @@ mod tests {
                 }
             }
         });
+    }
+
+    #[test]
+    fn pinned_records_stay_beyond_the_capacity_until_the_pin_moves() {
+        let mut ring = Ring { capacity: 2 * CHUNK, pinned: Some(CHUNK as u64 + 1), ..Ring::default() };
+        for _ in 0..8 {
+            ring.add(&[0; CHUNK]);
+            ring.add_long(vec![0; LONG].into(), LONG);
+        }
+        assert_eq!(ring.start(), CHUNK as u64);
+        ring.pinned = Some(ring.end);
+        ring.trim();
+        assert!(ring.memory() <= LONG + 4 * CHUNK, "{}", ring.memory());
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     let Some(cluster) = &node.cluster else { return };
     let view = cluster.view();
     out.counter("nuthatch_failovers_total", "Changes of primary, in any shard.", inspector.failovers_seen());
-    let help = "Time for which writers were slowed for a joining replica.";
+    let help = "Time for which writers were slowed for a replica that is behind.";
     let seconds = Total::WritesThrottledMilliseconds.get() as f64 / 1e3;
     out.counter("nuthatch_resync_throttled_seconds_total", help, seconds);
     let role = [("role", view.topology.pair().role.name())];

@@ -24,6 +24,8 @@ pub(crate) struct WaitState {
     pub(crate) resumption: Option<Box<Resumption>>,
     /// How often a conflict has deferred the current request.
     pub(crate) conflicts: u8,
+    /// The current request has waited for replicas, and must not go to the end of that queue again.
+    pub(crate) has_waited_for_replicas: bool,
 }
 
 impl WaitState {
