@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use nuthatch_engine::internal::{Effect, EffectSink};
 use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use self::disk::Disk;
 use self::feed::Feed;
@@ -48,6 +50,8 @@ pub(crate) struct Effects {
     /// The clock that the times in effects are on.
     pub(crate) clock: Arc<DataClock>,
     pub(crate) standby: standby::Standby,
+    /// Each closes when a transaction or script that has published is in the log.
+    publishing: Mutex<Vec<watch::Receiver<()>>>,
     state: AtomicU8,
 }
 
@@ -63,6 +67,7 @@ impl Default for Effects {
             tracking: Arc::default(),
             clock,
             standby: standby::Standby::default(),
+            publishing: Mutex::default(),
             state: AtomicU8::new(0),
         }
     }
@@ -85,6 +90,23 @@ impl Effects {
     pub(crate) fn log_all_writes(&self) {
         if self.is_recorded() {
             self.log.bring_in();
+        }
+    }
+
+    /// Notes that a transaction or script has published. Drop the result when its writes are logged.
+    fn begin_publishing(&self) -> watch::Sender<()> {
+        let (sender, receiver) = watch::channel(());
+        let mut publishing = self.publishing.lock();
+        publishing.retain(|other| other.has_changed().is_ok());
+        publishing.push(receiver);
+        sender
+    }
+
+    /// Waits until the transactions and scripts that have published so far are logged.
+    pub(crate) async fn await_publishers(&self) {
+        let publishing = self.publishing.lock().clone();
+        for mut publisher in publishing {
+            let _ = publisher.changed().await;
         }
     }
 

@@ -135,6 +135,16 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 }
 
 #[test]
+fn metadata_of_format_8_opens() {
+    simulate!();
+    let _lock = lock_ports();
+    let fixture = Path::new(RELEASES).with_file_name("tests/process/versions/format-8");
+    let [node] = start_cluster(&fixture, [PORTS[0]], &["--cluster-max-version", "7"]);
+    node.await_reply("SET a 1", "OK");
+    assert_eq!(node.cluster_info("cluster_version"), "8");
+}
+
+#[test]
 fn metadata_of_format_7_opens() {
     simulate!();
     let _lock = lock_ports();

@@ -34,8 +34,10 @@ impl ClusterVersion {
     /// Adds the memory that a replica asks its primary to free, its reports of the bytes that it has read, one
     /// acknowledgement for several appends, `FT.ALTER` and aliases of search indexes, and queries in rounds.
     pub const V7: Self = Self(7);
+    /// Adds what a replica has yet to apply to its acknowledgements, and the call with which it orders messages behind writes.
+    pub const V8: Self = Self(8);
     /// The highest version that this build supports. It supports all lower ones too.
-    pub const LATEST: Self = Self::V7;
+    pub const LATEST: Self = Self::V8;
 
     /// The version in a message, where a missing one means [`Self::V1`].
     pub fn from_wire(number: Option<u32>) -> Self {

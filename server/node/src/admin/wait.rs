@@ -3,7 +3,7 @@
 //! A replica says how much of the stream it has, each second and when it is asked, which is what this does. Who asks for
 //! no more replicas than have said so is answered at once, everybody else when so many have, or when the time is over.
 //! A write of a cluster counts as replicated when every member of the in-sync set has it: then no failover loses it, and before
-//! that one might, however many replicas have it already.
+//! that one might, however many replicas have it already. WAIT then counts the members that have applied it.
 //!
 //! WAITAOF has the append log synced at once, whatever `appendfsync` says, and counts the replicas that have synced theirs.
 
@@ -132,11 +132,24 @@ impl Point {
         stake.is_some_and(|stake| !client.has_written_only_in(stake.reign))
     }
 
-    /// Waits until the in-sync set has everything, or will not.
-    async fn confirmed(self, cluster: Option<&MetadataHandle>, waiting: &Waiting, client: &Client) {
+    /// Waits until the in-sync set has everything, or will not, and then until `wanted` replicas have applied it.
+    async fn applied(
+        self,
+        cluster: Option<&MetadataHandle>,
+        waiting: &Waiting,
+        client: &Client,
+        wanted: usize,
+    ) {
         let (Some(stake), Some(cluster)) = (self.stake, cluster) else { return pending().await };
-        let reign = &cluster.replication().reign;
-        poll_fn(|cx| waiting.poll(reign, client.id, &stake, cx.waker()).map(drop)).await;
+        let replication = cluster.replication();
+        poll_fn(|cx| waiting.poll(&replication.reign, client.id, &stake, cx.waker()).map(drop)).await;
+        loop {
+            let reported = replication.reported.notified();
+            if replication.replicas_at(self.log) >= wanted || !replication.is_applying(self.log) {
+                return;
+            }
+            reported.await;
+        }
     }
 }
 
@@ -235,7 +248,7 @@ pub(super) async fn wait(
     if node.effects.feed.is_on() {
         node.effects.feed.say(0, &[b"REPLCONF", b"GETACK", b"*"]);
     }
-    let news = point.confirmed(node.cluster.as_ref(), waiting, client);
+    let news = point.applied(node.cluster.as_ref(), waiting, client, wanted);
     let is_so = || point.reached(node) >= wanted || Point::is_past(node.cluster.as_ref(), client);
     if let Err(ended) = wait_until(node, session, timeout, news, is_so).await {
         return ended.tell(client, reply);

@@ -163,6 +163,16 @@ impl Pubsub {
         self.publish_to(Reach::Cluster(stamp), channel, message)
     }
 
+    /// The part of [`Self::publish_broadcast`] for clients of the proxy port. Returns how many other subscribers there are.
+    pub(crate) fn publish_to_proxied(&self, stamp: Stamp, channel: &[u8], message: &[u8]) -> usize {
+        self.publish_to(Reach::Proxied(stamp), channel, message)
+    }
+
+    /// The other part.
+    pub(crate) fn publish_to_direct(&self, channel: &[u8], message: &[u8]) {
+        self.publish_to(Reach::Direct, channel, message);
+    }
+
     /// Counts the receivers of a message that its entry node will broadcast. With an epoch, sends it to forwarded clients now.
     pub(crate) fn publish_forwarded(
         &self,
@@ -222,6 +232,9 @@ impl Pubsub {
 enum Reach<'a> {
     Forwarded(Stamp, Option<&'a Publication>),
     Cluster(Stamp),
+    /// The two parts of `Cluster`.
+    Proxied(Stamp),
+    Direct,
     Shard {
         forwards: bool,
         publication: Option<&'a Publication>,
@@ -250,7 +263,7 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
         let is_forwarded = client.forwarded.is_some();
         let is_its_way = match reach {
             Reach::Forwarded(stamp, _) => is_forwarded && stamp.epoch != 0,
-            Reach::Cluster(stamp) if stamp.epoch != 0 && client.is_proxied() => {
+            Reach::Cluster(stamp) | Reach::Proxied(stamp) if stamp.epoch != 0 && client.is_proxied() => {
                 // Under the lock, so that the next original cannot overtake it.
                 let mut inbox = client.inbox();
                 if stamp.publisher != 0 && inbox.accept_copy(copy.0, stamp, &copy.1, copy.2) {
@@ -259,6 +272,8 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
                 false
             }
             Reach::Cluster(_) => !is_forwarded,
+            Reach::Proxied(_) => !is_forwarded && client.is_proxied(),
+            Reach::Direct => !is_forwarded && !client.is_proxied(),
             Reach::Shard { forwards, .. } => !client.is_proxied() && (forwards || !is_forwarded),
             Reach::Database { db, forwards } => {
                 let is_pattern = kind == Kind::Pattern;

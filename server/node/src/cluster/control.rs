@@ -282,6 +282,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(placement::spread_replicas(Arc::clone(shared)).boxed());
     runtime.spawn(health::declare(Arc::clone(shared)).boxed());
     runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
+    runtime.spawn(broadcast::ordering::release(Arc::clone(shared)).boxed());
     runtime.spawn(reattach::run(Arc::clone(shared)).boxed());
     runtime.spawn(progress::watch(Arc::clone(shared)).boxed());
     runtime.spawn(planner::plan(Arc::clone(shared)).boxed());

@@ -95,6 +95,8 @@ pub(crate) struct ReplicaReport {
     pub(crate) in_sync: bool,
     /// What it holds.
     pub(crate) acked: ReplicationOffset,
+    /// What its clients can read.
+    pub(crate) applied: ReplicationOffset,
     /// What it has synced, if it has an append log.
     pub(crate) synced: Option<ReplicationOffset>,
     /// The lease clock when it was last heard.
@@ -148,6 +150,8 @@ pub(crate) struct Replication {
     /// The node's data clock.
     pub(crate) clock: Arc<DataClock>,
     pub(super) report: Mutex<Report>,
+    /// Wakes those who wait for a newer report.
+    pub(crate) reported: Notify,
     /// Up to which change of the cluster writes go by what was agreed on for them.
     pub(super) agreed: watch::Sender<LogIndex>,
     /// Clients have sent commands a moment ago.
@@ -176,6 +180,7 @@ impl Replication {
             readable_until,
             clock,
             report,
+            reported: Notify::new(),
             agreed,
             serves_clients,
             has_readers_until: AtomicU64::new(0),
@@ -262,6 +267,12 @@ impl Replication {
         clock::lease() < self.readable_until.load(Ordering::Relaxed)
     }
 
+    /// Whether a replica takes appends, or did within so many milliseconds.
+    pub(crate) fn was_linked_within(&self, ms: u64) -> bool {
+        let report = self.report.lock();
+        report.linked || (report.lost > 0 && clock::lease().saturating_sub(report.lost) < ms)
+    }
+
     /// Whether this node has clients that would notice if it did much else.
     pub(crate) fn serves_clients(&self) -> bool {
         self.serves_clients.load(Ordering::Relaxed)
@@ -315,10 +326,15 @@ impl Replication {
         report.replicas.iter().filter(|replica| replica.in_sync && replica.synced >= Some(offset)).count()
     }
 
-    /// How many replicas that can be elected hold the log up to there.
+    /// Whether an in-sync replica has yet to apply the log up to there.
+    pub(crate) fn is_applying(&self, offset: ReplicationOffset) -> bool {
+        self.report.lock().replicas.iter().any(|replica| replica.in_sync && replica.applied < offset)
+    }
+
+    /// How many replicas that can be elected have applied the log up to there.
     pub(crate) fn replicas_at(&self, offset: ReplicationOffset) -> usize {
         let report = self.report.lock();
-        report.replicas.iter().filter(|replica| replica.in_sync && replica.acked >= offset).count()
+        report.replicas.iter().filter(|replica| replica.in_sync && replica.applied >= offset).count()
     }
 }
 
@@ -330,11 +346,12 @@ mod tests {
     #[test]
     fn a_replica_counts_once_it_can_be_elected() {
         let (replication, _queue) = Replication::new();
-        let replica = |number, in_sync, acked| ReplicaReport {
+        let replica = |number, in_sync, applied| ReplicaReport {
             node: NodeId([number; 20]),
             online: true,
             in_sync,
-            acked: ReplicationOffset(acked),
+            acked: ReplicationOffset(10),
+            applied: ReplicationOffset(applied),
             synced: None,
             heard: 0,
         };

@@ -315,6 +315,9 @@ fn on_node(
     let node = &*env.thread.node;
     // The command may tell other clients of these writes, or log records of its own.
     env.thread.tap.log_writes();
+    if matches!(which, NodeCommand::Publish | NodeCommand::SPublish) {
+        env.thread.tap.before_publish();
+    }
     let flow = admin::run(which, Call { node, session, now: env.now, args }, reply);
     if which == NodeCommand::Publish && node.effects.feed.is_on() {
         env.thread.tap.publish(session.db, &args.iter().collect::<Vec<_>>());

@@ -108,7 +108,7 @@ impl Tap {
 
     /// Goes on gathering where [`Self::set_aside`] left off.
     pub(crate) fn take_up(&self, Gathered(group, unit): Gathered) {
-        self.has_gathered.store(!group.records.is_empty(), Ordering::Relaxed);
+        self.has_gathered.store(!group.records.is_empty() || group.publishing.is_some(), Ordering::Relaxed);
         (*self.gathered.lock(), *self.unit.lock()) = (group, unit);
     }
 
@@ -124,6 +124,14 @@ impl Tap {
     pub(crate) fn log_writes(&self) {
         if self.effects.is_recorded() {
             self.effects.log.bring_in_from(&self.lane);
+        }
+    }
+
+    /// The thread is about to publish. In a transaction or script, replicas deliver the message only after all its writes.
+    pub(crate) fn before_publish(&self) {
+        if self.joined.load(Ordering::Relaxed) > 0 && self.effects.is_logged() && self.effects.logs_groups() {
+            self.gathered.lock().publishing.get_or_insert_with(|| self.effects.begin_publishing());
+            self.has_gathered.store(true, Ordering::Relaxed);
         }
     }
 
@@ -280,6 +288,7 @@ impl EffectSink for Tap {
                 true => *gathered = Group::default(),
                 false => self.log_group(&mut gathered, self.effects.logs_groups()),
             }
+            gathered.publishing = None;
         }
     }
 

@@ -151,14 +151,22 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             if let Some(message) = self.take()? {
                 return Ok(Some(message));
             }
-            let missing = framing::missing(&self.come);
-            if self.come.capacity() - self.come.len() < missing.max(ROOM_LEFT) {
-                self.come.reserve(missing.max(ROOM.min(self.most)));
-            }
-            if self.source.read_buf(&mut self.come).await? == 0 {
+            if !self.fill().await? {
                 return Ok(None);
             }
         }
+    }
+
+    /// Reads more bytes for [`Self::take`]; `false` if the other side has ended the connection.
+    ///
+    /// # Errors
+    /// If the connection fails.
+    pub(crate) async fn fill(&mut self) -> io::Result<bool> {
+        let missing = framing::missing(&self.come);
+        if self.come.capacity() - self.come.len() < missing.max(ROOM_LEFT) {
+            self.come.reserve(missing.max(ROOM.min(self.most)));
+        }
+        Ok(self.source.read_buf(&mut self.come).await? > 0)
     }
 
     /// The next message, if it has come whole with others.

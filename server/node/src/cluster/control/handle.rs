@@ -17,6 +17,7 @@ use nuthatch_proto::slot::Slot;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::clients::pubsub::{Kind, Stamp};
 use crate::cluster::metadata::broadcast::Broadcast;
 use crate::cluster::metadata::join::MeetError;
 use crate::cluster::metadata::migration::moving::MoveError;
@@ -190,6 +191,11 @@ impl MetadataHandle {
     /// Carries published messages to the other nodes.
     pub(crate) fn broadcast(&self) -> &Broadcast {
         &self.shared.broadcast
+    }
+
+    /// Delivers the message of a client of the proxy port to this node's subscribers.
+    pub(crate) fn deliver_message(&self, stamp: Stamp, channel: &[u8], message: &[u8]) {
+        self.shared.deliver_message(Kind::Channel, stamp, channel, message);
     }
 
     /// The views as they come.

@@ -23,9 +23,9 @@ use nuthatch_proto::internal::rpc::{
     AnnounceFailoverRequest, AnnounceFailoverResponse, BeatRequest, BeatResponse, FenceRequest,
     FenceResponse, HandOverRequest, HandOverResponse, InviteRequest, InviteResponse, JoinRequest,
     JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse,
-    PublishRequest, PublishResponse, RaftRequest, RaftResponse, ReattachRequest, ReattachResponse, Rejection,
-    SurveyRequest, SurveyResponse, SuspectRequest, SuspectResponse, WatchRequest, WatchResponse,
-    invite_response, join_response, propose_response,
+    PublishRequest, PublishResponse, RaftRequest, RaftResponse, ReadIndexRequest, ReadIndexResponse,
+    ReattachRequest, ReattachResponse, Rejection, SurveyRequest, SurveyResponse, SuspectRequest,
+    SuspectResponse, WatchRequest, WatchResponse, invite_response, join_response, propose_response,
 };
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
@@ -36,6 +36,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::Admission;
 use super::{inspect, migrate, replicate};
 use crate::clients::maintenance::Site;
+use crate::cluster::metadata::broadcast::ordering;
 use crate::cluster::metadata::join::JoinError;
 use crate::cluster::metadata::propose::Unanswered;
 use crate::cluster::metadata::shared::Shared;
@@ -292,7 +293,7 @@ impl Cluster for Service {
         if let Some(missed) = &missed {
             self.shared.pubsub.disconnect_affected(missed, crate::sys::clock::now());
         }
-        self.shared.broadcast.receive(Some(from).filter(|_| is_member), &messages, &self.shared.pubsub);
+        self.shared.broadcast.receive(Some(from).filter(|_| is_member), &messages, &self.shared);
         Ok(Response::new(PublishResponse {}))
     }
 
@@ -304,6 +305,14 @@ impl Cluster for Service {
         self.same_group(&group_id)?;
         reattach::wait(&self.shared, Epoch(epoch)).await;
         Ok(Response::new(ReattachResponse {}))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<ReadIndexRequest>,
+    ) -> Result<Response<ReadIndexResponse>, Status> {
+        self.same_group(&request.into_inner().group_id)?;
+        Ok(Response::new(ReadIndexResponse { offset: ordering::read_index(&self.shared).await.0 }))
     }
 
     async fn announce_failover(

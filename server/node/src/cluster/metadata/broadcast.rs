@@ -12,6 +12,7 @@
 //! Neighbours: `admin/pubsub` hands messages in, `service` receives those of others, `pubsub` delivers them.
 
 mod missed;
+pub(crate) mod ordering;
 mod parts;
 
 use std::collections::{HashMap, VecDeque};
@@ -28,9 +29,10 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use self::missed::Missed;
+use self::ordering::HeldMessages;
 use self::parts::Joiner;
 use super::shared::Shared;
-use crate::clients::pubsub::{Pubsub, Stamp};
+use crate::clients::pubsub::{Kind, Stamp};
 use crate::sys::clock;
 use crate::sys::memory::Exempt;
 
@@ -81,6 +83,7 @@ pub(crate) struct Broadcast {
     /// Whether the cluster version allows [`parts`].
     may_split: AtomicBool,
     joiners: Mutex<HashMap<NodeId, Joiner>>,
+    held: HeldMessages,
 }
 
 #[derive(Debug, Default)]
@@ -202,16 +205,15 @@ impl Broadcast {
     }
 
     /// Delivers the messages of a call. Parts are kept for the next call only if the caller is a known member.
-    pub(crate) fn receive(&self, member: Option<NodeId>, messages: &[PublishedMessage], pubsub: &Pubsub) {
+    pub(crate) fn receive(&self, member: Option<NodeId>, messages: &[PublishedMessage], shared: &Shared) {
         let mut joiner = member.and_then(|id| self.joiners.lock().remove(&id)).unwrap_or_default();
         for next in messages {
             let stamp = Stamp { epoch: next.epoch, publisher: next.publisher, number: next.number };
-            let fits = joiner.add(next, |channel, message| match next.in_shard {
-                true => _ = pubsub.publish_shard_broadcast(stamp, channel, message),
-                false => _ = pubsub.publish_broadcast(stamp, channel, message),
-            });
+            let kind = if next.in_shard { Kind::ShardChannel } else { Kind::Channel };
+            let fits =
+                joiner.add(next, |channel, message| shared.deliver_message(kind, stamp, channel, message));
             if !fits {
-                pubsub.disconnect_affected(
+                shared.pubsub.disconnect_affected(
                     &MissedMessages { is_any: true, ..MissedMessages::default() },
                     clock::now(),
                 );

@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct NodeLayout {
     pub(super) configured: Layout,
     engine: Arc<Engine>,
-    effects: Arc<Effects>,
+    pub(super) effects: Arc<Effects>,
 }
 
 fn is_blank(topology: &Topology) -> bool {

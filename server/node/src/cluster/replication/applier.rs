@@ -86,6 +86,8 @@ struct Queue {
     emptied: Condvar,
     /// The same for the replication thread.
     drained: Notify,
+    /// The same, but it is kept until the driver waits for it.
+    caught_up: Arc<Notify>,
 }
 
 /// What waits, and the other thread with it.
@@ -257,6 +259,17 @@ impl Applier {
             .then(|| self.target.effects.log.appended())
     }
 
+    /// Up to where clients can read the primary's records, if some of those wait.
+    pub(super) fn applied(&self) -> Option<ReplicationOffset> {
+        let has_queued = self.queue.waiting.lock().end.is_some();
+        has_queued.then(|| self.target.effects.log.appended())
+    }
+
+    /// Is notified when the last of the primary's records that waited is applied.
+    pub(super) fn caught_up(&self) -> Arc<Notify> {
+        Arc::clone(&self.queue.caught_up)
+    }
+
     /// Whether further records must wait in the socket.
     pub(super) fn is_flooded(&self) -> bool {
         let late = self.queue.waiting.lock().late;
@@ -415,6 +428,9 @@ impl Queue {
         waiting.began = clock::lease();
         waiting.arrived = if let Some(Work::Follow(_, arrived)) = work { Some(arrived) } else { None };
         if work.is_none() {
+            if waiting.end.is_some() {
+                self.caught_up.notify_one();
+            }
             waiting.is_pipeline = false;
             (waiting.busy, waiting.end) = (false, None);
             self.emptied.notify_all();

@@ -207,6 +207,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
     let core = Rc::new(RefCell::new(core));
     let (mut ticking, woken) = (pin!(sleep(Duration::ZERO)), Rc::clone(&core.borrow().woken));
     let mut syncs = effects.disk.subscribe();
+    let caught_up = core.borrow().applier.caught_up();
     see(&core);
     loop {
         let mut is_busy = false;
@@ -229,6 +230,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
             }
             _ = syncs.changed() => recovery::note_disk(&core),
             () = replication.reign.hurried() => {}
+            () = caught_up.notified() => core.borrow_mut().acknowledge_applied(),
             // The last files must have every record that was acknowledged.
             () = replication.stopped() => return core.borrow().applier.settle(),
             event = events.recv() => {
@@ -553,6 +555,7 @@ fn publish(core: &Shares) {
     // First, because whoever is let in goes by it.
     core.rule();
     report(core);
+    core.shared.replication.reported.notify_waiters();
     core.check_rest();
 }
 
@@ -592,6 +595,7 @@ fn report(core: &mut Core) {
             online,
             in_sync: member.shard().is_in_sync(*grant),
             acked,
+            applied: conversation.applied,
             synced: conversation.synced,
             heard,
         })

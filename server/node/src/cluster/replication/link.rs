@@ -67,8 +67,6 @@ struct Copying {
     placed: bool,
     /// The slots that are to be copied, until they have been emptied.
     stale: Option<Vec<Slot>>,
-    /// The last ping.
-    ping: Option<Append>,
 }
 
 /// The conversation with the primary.
@@ -90,6 +88,10 @@ pub(super) struct Link {
     may_skip_ack: bool,
     /// The lease clock at the last one that was sent.
     acked_at: u64,
+    /// The header of the last append, which stands in for a ping that waits behind data.
+    last_append: Option<Append>,
+    /// The last acknowledgement, if it covered records that were not applied yet.
+    ahead: Option<Ack>,
     task: AbortHandle,
 }
 
@@ -142,6 +144,8 @@ impl Link {
                 received: 0,
                 may_skip_ack: false,
                 acked_at: 0,
+                last_append: None,
+                ahead: None,
                 task: task.abort_handle(),
             }
         };
@@ -219,7 +223,7 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
     let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
     let mut rounds = Rounds::default();
     while let Some(PrimaryFrame { frame, time, wall_offset, watermark, loaded, has_more }) =
-        reader.next().await?
+        next_frame(core, &mut reader).await?
     {
         let frame = frame.ok_or(Ended::Misfit("empty frame"))?;
         Total::ReplicationBytesIn.add(frame.encoded_len() as u64);
@@ -271,7 +275,10 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                 core.borrow().effects.log.shrink_for(length.min(u32::MAX.into()) as usize);
                 parts.expect(length)?;
             }
-            Frame::Part(part) => parts.add(&part)?,
+            Frame::Part(part) => {
+                parts.add(&part)?;
+                repeat_ping_if_due(core);
+            }
             Frame::Append(mut append) => {
                 // A ping may come between the parts of something else.
                 if append.end > append.start {
@@ -314,10 +321,35 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
     Ok(())
 }
 
+/// On a slow link a frame takes longer than the failover timeout. Its bytes show that the primary is alive.
+async fn next_frame(core: &Shares, reader: &mut Reader) -> io::Result<Option<PrimaryFrame>> {
+    let mut has_part = false;
+    loop {
+        if let Some(frame) = reader.take()? {
+            return Ok(Some(frame));
+        }
+        if has_part {
+            repeat_ping_if_due(core);
+        }
+        if !reader.fill().await? {
+            return Ok(None);
+        }
+        has_part = true;
+    }
+}
+
+fn repeat_ping_if_due(core: &Shares) {
+    let ping_ms = core.borrow().timings().ping_ms;
+    let is_due = core.borrow().link.as_ref().is_some_and(|link| clock::lease() >= link.acked_at + ping_ms);
+    if is_due {
+        repeat_ping(core);
+    }
+}
+
 /// Slots take time, and pings wait until they are taken: that slots come says as much as a ping that is late, so the last one is
 /// taken once more.
 fn repeat_ping(core: &Shares) {
-    let ping = core.borrow().link.as_ref().and_then(|link| link.copying.as_ref()?.ping);
+    let ping = core.borrow().link.as_ref().and_then(|link| link.last_append);
     if let Some(ping) = ping {
         step(core, Input::Message(Message::Append(ping)));
     }
@@ -388,11 +420,9 @@ fn take_append(core: &Shares, append: ReplicationAppend, rounds: &mut Rounds) ->
                 false => pause.let_go(Switch::Arriving),
             }
         }
-        match &mut link.copying {
-            Some(copying) => {
-                copying.ping = Some(header);
-                core.follow_meanwhile(header.start, &records, rounds)?;
-            }
+        link.last_append = Some(Append { start: header.end, ..header });
+        match link.copying {
+            Some(_) => core.follow_meanwhile(header.start, &records, rounds)?,
             None => core.records = (header.start, records),
         }
         core.link.as_ref().is_some_and(|link| link.copying.is_none())
@@ -425,6 +455,17 @@ impl Core {
             }
             link.acked_at = now;
         }
+        self.send_ack(ack);
+    }
+
+    /// Tells the primary that the queued records are applied. It repeats the last promise, because a new one would delay a failover.
+    pub(super) fn acknowledge_applied(&mut self) {
+        if let Some(ack) = self.link.as_mut().and_then(|link| link.ahead.take()) {
+            self.send_ack(&ack);
+        }
+    }
+
+    fn send_ack(&mut self, ack: &Ack) {
         let lease_ms = self.timings().lease_ms;
         let has_readers = self.shared.replication.has_readers();
         self.applier.set_has_readers(has_readers);
@@ -434,15 +475,22 @@ impl Core {
             _ => 0,
         };
         let reports_progress = self.shared.view().topology.version() >= ClusterVersion::V7;
-        if let Some(Link { out: Some(out), received, .. }) =
+        let reports_unapplied = self.shared.view().topology.version() >= ClusterVersion::V8;
+        if let Some(Link { out: Some(out), received, ahead, .. }) =
             self.link.as_mut().filter(|link| link.session == ack.session)
         {
             let held = self.applier.held();
             let offset = ack.offset.map(|offset| held.map_or(offset, |held| held.min(offset)));
+            let applied = self.applier.applied();
+            *ahead = applied.map(|_| *ack);
+            let unapplied = match (offset, applied) {
+                (Some(offset), Some(applied)) if reports_unapplied => offset.0.saturating_sub(applied.0),
+                _ => 0,
+            };
             let ack = wire::ack_out(&Ack { offset, ..*ack });
             let received = reports_progress.then_some(*received);
             let frame = leased_frame(Said::Ack(ack), lease_ms);
-            out.say(ReplicaFrame { has_no_readers, memory_demand, received, ..frame });
+            out.say(ReplicaFrame { has_no_readers, memory_demand, received, unapplied, ..frame });
         }
     }
 
@@ -469,7 +517,7 @@ impl Core {
         let mut held: Box<[bool]> = vec![true; usize::from(SLOT_COUNT)].into();
         wanted.iter().for_each(|slot| held[slot.index()] = false);
         let request = wire::slots_out(&wanted);
-        link.copying = Some(Copying { held, placed, stale: Some(wanted), ping: None });
+        link.copying = Some(Copying { held, placed, stale: Some(wanted) });
         link.whole = false;
         // Nothing but the greeting and a few acknowledgements went before it.
         if !link.say(Said::Slots(request)) {
@@ -546,6 +594,8 @@ impl Core {
         }
         tracing::info!(offset = %end, "Resync finished");
         link.whole = true;
+        // A ping from before the first record may name another offset.
+        link.last_append = link.last_append.map(|last| Append { start: end, end, ..last });
         Ok(())
     }
 }

@@ -95,6 +95,8 @@ pub(super) struct Conversation {
     ready: Queue,
     pub(super) flow: Flow,
     acked: ReplicationOffset,
+    /// Up to where the replica's clients can read the log.
+    pub(super) applied: ReplicationOffset,
     pub(super) synced: Option<ReplicationOffset>,
     heard: u64,
     /// As the replica's last acknowledgement said.
@@ -327,7 +329,7 @@ fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &m
                 if said.memory_demand > 0 {
                     BUDGET.note_replica_demand(said.memory_demand, clock::since_epoch());
                 }
-                core.borrow_mut().note_ack(&ack, !said.has_no_readers, said.received);
+                core.borrow_mut().note_ack(&ack, !said.has_no_readers, said.received, said.unapplied);
                 drive(core, |member, out| member.step_ack(now(), ack, lease_ms, out));
             }
             Some(Said::Slots(request)) => {
@@ -384,6 +386,7 @@ impl Core {
             ready: Queue::default(),
             flow: Flow::new(now()),
             acked: ReplicationOffset(0),
+            applied: ReplicationOffset(0),
             synced: None,
             heard: clock::lease(),
             has_readers: true,
@@ -435,7 +438,7 @@ impl Core {
         }
     }
 
-    fn note_ack(&mut self, ack: &Ack, has_readers: bool, received: Option<u64>) {
+    fn note_ack(&mut self, ack: &Ack, has_readers: bool, received: Option<u64>, unapplied: u64) {
         self.start_copier(ack.member, ack.session);
         let timings = self.timings();
         let conversation = self.conversations.get_mut(&ack.member);
@@ -445,6 +448,8 @@ impl Core {
             conversation.has_readers = has_readers;
             conversation.synced = ack.offset.and(ack.synced.offset());
             conversation.acked = conversation.acked.max(ack.offset.unwrap_or_default());
+            let applied = ack.offset.unwrap_or_default().0.saturating_sub(unapplied);
+            conversation.applied = conversation.applied.max(ReplicationOffset(applied));
             if let Some(received) = received {
                 let sent = conversation.ready.sent_to();
                 let unacked = ack.offset.map_or(0, |_| sent.0.saturating_sub(conversation.acked.0));

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::internal::receipts::Receipt;
+use tokio::sync::watch;
 
 use super::Tap;
 use crate::clients::pubsub::commit::Publication;
@@ -20,6 +21,8 @@ pub(super) struct Group {
     running: Option<Receipt<'static>>,
     served: Option<Receipt<'static>>,
     publication: Option<Publication>,
+    /// Present if the request has published, so that replicas wait for all its writes.
+    pub(super) publishing: Option<watch::Sender<()>>,
 }
 
 impl Group {

@@ -218,7 +218,7 @@ impl Host for Entry {
             Event::Push(value, id) => self.relay(value, id),
             Event::Published(id, [channel, message]) => {
                 // The entry node broadcasts in the order of the replies, so messages keep their order across shards and failovers.
-                links.thread.node.pubsub.publish_broadcast(id, channel, message);
+                links.cluster.deliver_message(id, channel, message);
                 links.cluster.broadcast().publish(Sender::Proxy(id), channel, message);
                 self.must_pace |= id.epoch == 0;
             }
