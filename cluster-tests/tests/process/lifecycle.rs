@@ -11,6 +11,7 @@ mod memory;
 mod model;
 mod one_server;
 mod plan;
+mod replicas;
 mod run;
 mod standby;
 mod steps;

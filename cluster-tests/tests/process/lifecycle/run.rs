@@ -119,6 +119,9 @@ impl Run {
         if let Some(mut shared) = shared {
             shared.check(&self.deployment, self.sidecar.as_ref());
         }
+        if is_current && !self.deployment.has(Feature::Mixed) {
+            super::replicas::check_order(&self.deployment, self.steps_taken());
+        }
         load.clean_up(&self.deployment);
         self.note(format!("{:.1?}", begun.elapsed()));
     }
