@@ -9,7 +9,7 @@ use crate::{shard, single_layout};
 
 fn subscriber(node: &Server, command: &str) -> Connection {
     let mut subscriber = node.connect();
-    subscriber.ask(&format!("{command} changed")).expect("it subscribes");
+    subscriber.run(&format!("{command} changed"));
     subscriber
 }
 
@@ -45,7 +45,7 @@ fn a_subscriber_finds_the_write_that_preceded_the_message() {
                     _ => vec![vec!["EVAL", &script, "1", "settings", &value]],
                 };
                 std::thread::scope(|threads| {
-                    threads.spawn(|| writer.ask_all(&requests).expect("the requests are answered"));
+                    threads.spawn(|| writer.run_pipeline(&requests));
                     subscriber.frame().expect("the message arrives");
                     assert_read(&mut reader, version);
                 });

@@ -15,9 +15,7 @@ pub(super) fn check_order(deployment: &Deployment, step: usize) {
         if deployment.has(Feature::Single) {
             let mut subscriber = replica.connect();
             subscriber.run("SUBSCRIBE order");
-            writer
-                .ask_all(&[vec!["SET", &key, "announced"], vec!["PUBLISH", "order", ""]])
-                .expect("both are answered");
+            writer.run_pipeline(&[vec!["SET", &key, "announced"], vec!["PUBLISH", "order", ""]]);
             subscriber.frame().expect("the message arrives");
             assert_eq!(reader.ask(&format!("GET {key}")).expect("a reply").as_text(), Some("announced"));
         }

@@ -275,10 +275,7 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
                 core.borrow().effects.log.shrink_for(length.min(u32::MAX.into()) as usize);
                 parts.expect(length)?;
             }
-            Frame::Part(part) => {
-                parts.add(&part)?;
-                repeat_ping_if_due(core);
-            }
+            Frame::Part(part) => parts.add(&part)?,
             Frame::Append(mut append) => {
                 // A ping may come between the parts of something else.
                 if append.end > append.start {
@@ -323,18 +320,23 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
 
 /// On a slow link a frame takes longer than the failover timeout. Its bytes show that the primary is alive.
 async fn next_frame(core: &Shares, reader: &mut Reader) -> io::Result<Option<PrimaryFrame>> {
-    let mut has_part = false;
+    let mut has_read = false;
     loop {
-        if let Some(frame) = reader.take()? {
-            return Ok(Some(frame));
-        }
-        if has_part {
+        let next: Option<PrimaryFrame> = reader.take()?;
+        let is_unfinished = match &next {
+            Some(next) => matches!(next.frame, Some(Frame::Part(_))),
+            None => has_read,
+        };
+        if is_unfinished {
             repeat_ping_if_due(core);
+        }
+        if next.is_some() {
+            return Ok(next);
         }
         if !reader.fill().await? {
             return Ok(None);
         }
-        has_part = true;
+        has_read = true;
     }
 }
 
