@@ -1,9 +1,11 @@
 //! Cluster-wide options: the configured value against the stored one.
 
+use std::time::Duration;
+
 use nuthatch_harness::{Server, eventually};
 
 use crate::subcommands::nuthatch;
-use crate::{ELECTION, blank, join, shard};
+use crate::{ELECTION, SERVER, blank, join, shard};
 
 fn value(node: &Server, option: &str) -> String {
     let reply = node.try_command(&["CONFIG", "GET", option]).expect("a reply");
@@ -40,6 +42,29 @@ fn an_edit_is_named_until_all_nodes_have_it_and_config_set_outlasts_a_restart() 
     restart(&mut nodes[1], &edited[2..]);
     eventually("the omission is logged", || nodes[1].log().contains("CONFIG SET cluster-min-insync 1"));
     assert_eq!([value(&nodes[1], "cluster-min-insync"), differences(&nodes[0])], ["4", "1"]);
+}
+
+const OVERRIDDEN: &str = "overrides this node's configuration";
+
+#[test]
+fn only_a_value_that_another_member_lacks_is_reported() {
+    simulate!();
+    let equal =
+        ["--cluster-failover-timeout", "4000", "--cluster-replicas", "1", "--cluster-min-insync", "2"];
+    let nodes = blank::<2>(&equal);
+    // The second node publishes its values well after the first.
+    let link = nodes[1].link_to(&nodes[0]);
+    link.shape(Duration::from_millis(200), None);
+    nodes[1].meet(&nodes[0]);
+    nodes[0].ok("CLUSTER ADDSLOTSRANGE 0 16383");
+    for node in &nodes {
+        eventually("the values are stored", || value(node, "cluster-failover-timeout") == "4000");
+        assert!(!node.log().contains(OVERRIDDEN), "{}", node.log());
+    }
+
+    let odd = [Server::start(SERVER, &[]), Server::start(SERVER, &equal[..2])];
+    let odd = join(odd);
+    eventually("the difference is logged", || odd[1].log().contains(OVERRIDDEN));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use nuthatch_cluster::topology::{
 };
 use nuthatch_config::Config;
 use nuthatch_proto::slot::SLOT_COUNT;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::clients::users::MEMCACHED_USER;
 use crate::cluster::control::MetadataHandle;
@@ -26,6 +26,9 @@ use crate::sys::timer;
 const INTERVAL: Duration = timer::GRID.saturating_mul(32);
 /// The least time between two comparisons, because a migration changes the topology very often.
 const PAUSE: Duration = Duration::from_millis(50);
+/// How long the other members have to publish a value that the cluster does not store yet. The topology cannot tell a member that
+/// has yet to publish it from one that lacks it.
+const AGREEMENT_GRACE: Duration = Duration::from_secs(5);
 
 /// An option whose configured value is not in effect.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,6 +39,11 @@ pub(crate) struct Overridden {
 }
 
 impl Overridden {
+    /// Whether the configured value applies as soon as all members have published it.
+    fn awaits_agreement(&self, topology: &Topology) -> bool {
+        Config::common_name(self.option).is_some() && topology.setting(self.option).is_none()
+    }
+
     /// What applies the configured value.
     pub(crate) fn remedy(&self) -> String {
         let Self { option, configured, .. } = self;
@@ -121,6 +129,7 @@ pub(crate) async fn watch(node: Arc<Node>, cluster: MetadataHandle) {
         return;
     }
     let (mut views, at_startup, mut logged) = (cluster.subscribe(), configured(&node), Vec::new());
+    let mut awaited_since = None;
     loop {
         let view = cluster.view();
         let is_blank = view.is_alone() && view.topology.assigned() == 0;
@@ -135,7 +144,13 @@ pub(crate) async fn watch(node: Arc<Node>, cluster: MetadataHandle) {
                     }
                 }
             }
-            let found = overridden(&node, &cluster.topology());
+            let topology = cluster.topology();
+            let mut found = overridden(&node, &topology);
+            if !found.iter().any(|one| one.awaits_agreement(&topology)) {
+                awaited_since = None;
+            } else if awaited_since.get_or_insert_with(Instant::now).elapsed() < AGREEMENT_GRACE {
+                found.retain(|one| !one.awaits_agreement(&topology));
+            }
             for one in found.iter().filter(|one| !logged.contains(*one)) {
                 tracing::warn!(
                     option = one.option,
