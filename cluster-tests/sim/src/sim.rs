@@ -47,6 +47,8 @@ pub enum Mutation {
     KeepRaftId,
     /// Whoever believes to lead answers reads without asking a majority.
     UnconfirmedReads,
+    /// The replica of two nodes counts as dispensable while it still has its vote.
+    IgnoreVote,
 }
 
 /// What a run showed.

@@ -72,6 +72,7 @@ mod stopping;
 mod subcommands;
 mod tls;
 mod tracking;
+mod two_nodes;
 mod users;
 mod versions;
 

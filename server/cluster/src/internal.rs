@@ -29,6 +29,11 @@ pub mod stopping {
     };
 }
 
+/// Which of two nodes votes.
+pub mod vote {
+    pub use crate::metadata::vote::{holds_back, is_moving, preferred_voter};
+}
+
 /// The present values of properties.
 pub mod property {
     pub use crate::topology::property::codec::read::*;

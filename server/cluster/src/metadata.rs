@@ -26,7 +26,7 @@
 //! `guard` refuses first.
 //!
 //! Rooms: [`record`] what is on disk, [`wire`] what crosses the network, [`membership`] who should be in the group,
-//! `log` the library's view of the disk, `ready` the round, `reads` and `peers` what a leader keeps in mind.
+//! `vote` which of two nodes votes, `log` the library's view of the disk, `ready` the round, `reads` and `peers` what a leader keeps in mind.
 
 mod election;
 mod guard;
@@ -40,6 +40,7 @@ mod ready;
 pub mod record;
 mod rollback;
 mod trail;
+pub(crate) mod vote;
 pub mod wire;
 
 pub use guard::Implausible;

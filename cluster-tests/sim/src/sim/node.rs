@@ -379,7 +379,8 @@ fn mutated(mut batch: PersistBatch, mutation: Option<Mutation>) -> PersistBatch 
             | Mutation::KeepSuffix
             | Mutation::FreshProposalIds
             | Mutation::KeepRaftId
-            | Mutation::UnconfirmedReads,
+            | Mutation::UnconfirmedReads
+            | Mutation::IgnoreVote,
         )
         | None => {}
     }

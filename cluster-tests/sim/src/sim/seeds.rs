@@ -14,8 +14,9 @@ use super::Violation;
 
 /// For broken rules that few seeds notice, a seed that does. Trying it first saves minutes; an outdated one only costs that time.
 const RARE_SEEDS: &[(&str, u64)] = &[
-    ("ForgetVote", 74),
-    ("KeepRaftId", 107),
+    ("ForgetVote", 625),
+    ("IgnoreVote", 8),
+    ("KeepRaftId", 114),
     ("KeepSuffix", 98),
     ("SameRunId", 41),
     ("SendBeforePersist", 28),

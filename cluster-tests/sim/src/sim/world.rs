@@ -95,6 +95,8 @@ pub struct World {
     /// Nodes that were forgotten and wait until they are out of the group, with their numbers.
     leaving: BTreeMap<Place, RaftId>,
     backup: Option<drills::Backup>,
+    /// A node that never starts again.
+    destroyed: Option<Place>,
     healed_at: Option<u64>,
     report: Report,
     trace: Trace,
@@ -114,7 +116,11 @@ pub fn run(seed: u64, options: Options) -> Result<Report, Violation> {
 impl World {
     fn new(seed: u64, options: Options) -> Self {
         let mut random = Random::new(seed);
-        let places = if options.harsh { 3 } else { [1, 2, 3, 3, 3, 4, 5, 5, 6, 7][random.below(10)] };
+        let places = match options.drill {
+            Some(Drill::Pair | Drill::LoseReplica) => 2,
+            _ if options.harsh => 3,
+            _ => [1, 2, 3, 3, 3, 4, 5, 5, 6, 7][random.below(10)],
+        };
         let mut nodes: Vec<_> = (0..places).map(|place| Node::new(place, &mut random)).collect();
         let numbers = BTreeMap::new();
         if options.drill == Some(Drill::Upgrade) {
@@ -155,6 +161,7 @@ impl World {
             lost: BTreeSet::new(),
             leaving: BTreeMap::new(),
             backup: None,
+            destroyed: None,
             healed_at: None,
             report: Report::default(),
             trace: Trace::new(options.trace, TRACE_MAX),
@@ -273,7 +280,7 @@ impl World {
     }
 
     fn start(&mut self, place: Place) -> Result<(), String> {
-        if self.nodes[place].process.is_none() {
+        if self.nodes[place].process.is_none() && self.destroyed != Some(place) {
             self.nodes[place].start(&mut self.random)?;
             self.note_started(place);
         }

@@ -45,6 +45,18 @@ fn promises_hold_through_a_forced_recovery() {
 }
 
 #[test]
+fn the_vote_of_two_nodes_follows_the_primary() {
+    let seeds = variable("NUTHATCH_SIM_SEEDS").unwrap_or(SEEDS) / 10;
+    let total = RUNS.check_seeds(seeds, Options { drill: Some(Drill::Pair), ..Options::default() });
+    assert!(variable("NUTHATCH_SIM_SEED").is_some() || total.member_changes > 0, "the vote never moved");
+}
+
+#[test]
+fn the_primary_of_two_nodes_commits_without_its_replica() {
+    check_drill(Drill::LoseReplica);
+}
+
+#[test]
 fn the_leaders_load_grows_linearly_and_the_loss_of_a_third_heals() {
     let seed = variable("NUTHATCH_SIM_SEED").unwrap_or(1);
     let [small, large] = [128, 1024].map(|nodes| scale::run(seed, nodes));
@@ -112,6 +124,16 @@ fn a_new_id_for_the_same_request_is_noticed() {
 #[test]
 fn a_wiped_voter_under_its_old_number_is_noticed() {
     check_noticed(Mutation::KeepRaftId, false);
+}
+
+#[test]
+fn losing_a_replica_that_still_votes_is_noticed() {
+    let options = Options {
+        mutation: Some(Mutation::IgnoreVote),
+        drill: Some(Drill::LoseReplica),
+        ..Options::default()
+    };
+    RUNS.check_noticed(MUTATION_SEEDS, "IgnoreVote", options);
 }
 
 #[test]

@@ -27,7 +27,9 @@ use super::reads::{Reads, WAITING_MAX};
 use super::ready::{Event, Halt};
 use super::record::Restored;
 use super::trail::Trail;
-use super::{ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, wire};
+use super::{
+    ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, vote, wire,
+};
 use crate::internal::Proposal;
 use crate::topology::{DecodeError, GroupId, ProposalId, RaftId, Role, Topology};
 
@@ -262,7 +264,7 @@ impl Machine {
     }
 
     /// In how many ticks a heartbeat or an election is due. A driver may sleep until then, if it makes up for the ticks
-    /// before the next input. `None` on a node that does not vote.
+    /// before the next input. `None` on a node that neither votes nor follows a leader.
     pub fn ticks_until_due(&self) -> Option<usize> {
         let raft = &self.raw.raft;
         let left = match () {
@@ -271,6 +273,7 @@ impl Machine {
             () if raft.promotable() => {
                 raft.randomized_election_timeout().saturating_sub(raft.election_elapsed)
             }
+            () if self.leader().is_some() => ELECTION_TICKS.saturating_sub(raft.election_elapsed),
             () => return None,
         };
         Some(left.max(1))
@@ -426,8 +429,9 @@ impl Machine {
 
     /// Who leads, as far as this node knows.
     pub fn leader(&self) -> Option<RaftId> {
-        // A node that lost entries never campaigns, so the library would keep a silent leader for ever.
-        let is_silent = self.lost_entries().is_some() && self.raw.raft.election_elapsed >= ELECTION_TICKS;
+        // The library keeps a silent leader until it campaigns. A learner that missed its removal would wait for ever.
+        let never_campaigns = self.lost_entries().is_some() || !self.raw.raft.promotable();
+        let is_silent = never_campaigns && self.raw.raft.election_elapsed >= ELECTION_TICKS;
         Some(RaftId(self.raw.raft.leader_id)).filter(|id| id.0 != raft::INVALID_ID && !is_silent)
     }
 
@@ -496,6 +500,16 @@ impl Machine {
             let orphaned = self.reads.orphaned();
             self.events.extend(orphaned.into_iter().map(Event::ReadLost));
         }
+        // Either node's death stops the group while the vote moves, so no step waits for a tick.
+        if self.leading.is_some() && self.is_vote_misplaced() {
+            self.plan_members();
+        }
+    }
+
+    /// Whether the group has another member than its preferred voter.
+    fn is_vote_misplaced(&self) -> bool {
+        let preferred = self.topology.as_deref().and_then(vote::preferred_voter);
+        preferred.is_some_and(|id| self.members.voters != [id.0] || !self.members.learners.is_empty())
     }
 
     fn fail_overdue_snapshots(&mut self) {
@@ -524,11 +538,14 @@ impl Machine {
         let known = nodes.iter().chain(&voters).chain(&learners).copied().collect();
         let mut alive = self.peers.alive(&known, self.now, self.config.dead_after_ticks);
         alive.insert(self.id);
+        let preferred = vote::preferred_voter(topology);
         let near = |id: &RaftId| {
             let progress = raft.prs().get(id.0);
             // Who has confirmed nothing may not even know yet that it is a member, however short the log is.
+            // The next sole voter must confirm that very entry: an older answer may be from a node that has died since.
+            let least = if Some(*id) == preferred { self.members_since } else { 1 };
             let has = |p: &raft::Progress| {
-                p.matched > 0 && p.matched + CAUGHT_UP_ENTRIES >= raft.raft_log.committed
+                p.matched >= least && p.matched + CAUGHT_UP_ENTRIES >= raft.raft_log.committed
             };
             progress.is_some_and(has)
         };
@@ -542,7 +559,7 @@ impl Machine {
         let witnesses = topology.nodes().filter(|node| node.witness).map(|node| node.raft_id).collect();
         let group = Group { leader: self.id, voters, learners, nodes, alive, caught_up, informed, witnesses };
         let zones = crate::placement::voter_domains(topology);
-        let Some(step) = membership::next_step_in_zones(&group, &zones) else {
+        let Some(step) = membership::next_step_preferring(&group, &zones, preferred) else {
             let is_settled =
                 group.learners.is_empty() && group.informed == group.voters && group.alive == group.nodes;
             self.planned = is_settled.then_some((self.applied, self.now));

@@ -14,6 +14,7 @@
 //!   could otherwise make a majority of the old group with those that were removed one after the other, and a node
 //!   that is told of its removal may clear its disk, which nobody must need any more;
 //! - no step leaves the group without a majority of live voters, and none removes the leader: it hands over first;
+//! - of a primary and its replica, the primary has the only vote while it is alive (`vote`);
 //! - voters are spread over availability zones as evenly as the live nodes allow;
 //! - a dead voter is replaced if a live node is there to do it, and stays a voter if not.
 //!
@@ -75,7 +76,16 @@ pub fn next_step(group: &Group) -> Option<Step> {
 
 /// Like [`next_step`], given each node's availability zone. Nodes without one count as one zone.
 pub fn next_step_in_zones(group: &Group, zones: &BTreeMap<RaftId, &str>) -> Option<Step> {
-    let wanted = group.wanted(zones);
+    next_step_preferring(group, zones, None)
+}
+
+/// Like [`next_step_in_zones`], with a node that takes the vote from an otherwise equal one.
+pub(super) fn next_step_preferring(
+    group: &Group,
+    zones: &BTreeMap<RaftId, &str>,
+    preferred: Option<RaftId>,
+) -> Option<Step> {
+    let wanted = group.wanted(zones, preferred);
     remove_forgotten(group)
         .or_else(|| bring_in(group, &wanted))
         .or_else(|| send_away(group, &wanted))
@@ -84,14 +94,15 @@ pub fn next_step_in_zones(group: &Group, zones: &BTreeMap<RaftId, &str>) -> Opti
 
 impl Group {
     /// The nodes that should be voters. Who is one already stays one, so that nothing moves without need.
-    fn wanted(&self, zones: &BTreeMap<RaftId, &str>) -> BTreeSet<RaftId> {
+    fn wanted(&self, zones: &BTreeMap<RaftId, &str>, preferred: Option<RaftId>) -> BTreeSet<RaftId> {
         let rank = |id: &RaftId, chosen: &BTreeSet<RaftId>| {
             let in_same_zone = chosen.iter().filter(|other| zones.get(other) == zones.get(id)).count();
             let part = match () {
-                () if *id == self.leader => 0,
-                () if self.voters.contains(id) => 1,
-                () if self.learners.contains(id) => 2,
-                () => 3,
+                () if Some(*id) == preferred => 0,
+                () if *id == self.leader => 1,
+                () if self.voters.contains(id) => 2,
+                () if self.learners.contains(id) => 3,
+                () => 4,
             };
             (!self.alive.contains(id), !self.witnesses.contains(id), in_same_zone, part, *id)
         };

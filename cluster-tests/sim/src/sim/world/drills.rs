@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use nuthatch_cluster::internal::vote;
 use nuthatch_cluster::metadata::PersistBatch;
 use nuthatch_cluster::replication::position::{History, Log};
 use nuthatch_cluster::topology::change::rebuild::Survivor;
@@ -9,7 +10,7 @@ use nuthatch_cluster::topology::{GroupId, RaftId, Topology};
 use nuthatch_proto::ids::NodeId;
 
 use super::super::disk::Disk;
-use super::{Happening, Place, World};
+use super::{Happening, Mutation, Place, World};
 
 /// A procedure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,11 @@ pub enum Drill {
     Rollback,
     /// About half of the nodes are destroyed, and the rest form a new group.
     Disaster,
+    /// Two nodes keep changing roles. At rest, the primary must have the vote.
+    Pair,
+    /// The replica of two nodes is destroyed as soon as a failover would reply. The other node must go on alone, even if late
+    /// proposals then promote the dead one.
+    LoseReplica,
 }
 
 /// A copy of a voter's disk.
@@ -32,11 +38,35 @@ pub(super) struct Backup {
 impl World {
     pub(super) fn drill(&mut self, drill: Drill) -> Result<(), String> {
         match drill {
-            Drill::Upgrade => {}
+            Drill::Upgrade | Drill::Pair => {}
+            Drill::LoseReplica => self.lose_replica(),
             Drill::Rollback => self.back_up(),
             Drill::Disaster => self.destroy_and_rebuild()?,
         }
         Ok(())
+    }
+
+    fn lose_replica(&mut self) {
+        if self.healed_at.is_some() {
+            return;
+        }
+        let replica = |primary: Place| 1 - primary;
+        let Some(primary) =
+            (0..2).find(|place| self.can_spare_replica(*place) && self.is_member(replica(*place)))
+        else {
+            return self.after(1, Happening::Drill(Drill::LoseReplica));
+        };
+        self.nodes[replica(primary)].process = None;
+        self.destroyed = Some(replica(primary));
+        // The founder has had the vote from the start, which proves little.
+        self.report.drills += u64::from(primary != 0);
+    }
+
+    /// Whether that node's own topology makes it the primary of a replica, with a vote that is not moving.
+    fn can_spare_replica(&self, place: Place) -> bool {
+        let Some(topology) = self.topology_at(place) else { return false };
+        let is_primary = vote::preferred_voter(&topology) == Some(self.nodes[place].raft_id);
+        is_primary && (!vote::is_moving(&topology) || self.options.mutation == Some(Mutation::IgnoreVote))
     }
 
     fn back_up(&mut self) {

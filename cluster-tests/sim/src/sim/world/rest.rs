@@ -1,6 +1,7 @@
 //! When the world is at rest: everybody is a member, the group has the voters that it should have, nobody waits for an
 //! answer, and all voters have applied the same.
 
+use nuthatch_cluster::internal::vote;
 use nuthatch_cluster::metadata::membership::voters_for;
 
 use super::{Node, Place, World};
@@ -45,6 +46,10 @@ impl World {
         let voters = self.ledger.voters();
         if voters.len() != voters_for(self.nodes.len()) || !self.ledger.learners().is_empty() {
             return format!("voters {voters:?}, learners {:?}", self.ledger.learners());
+        }
+        let preferred = self.topology_at(leader).and_then(|topology| vote::preferred_voter(&topology));
+        if let Some(primary) = preferred.filter(|id| self.destroyed.is_none() && !voters.contains(id)) {
+            return format!("the primary {primary} lacks the vote, which {voters:?} has");
         }
         let applied =
             |place: Place| self.nodes[place].process.as_ref().map(|process| process.machine.status().applied);

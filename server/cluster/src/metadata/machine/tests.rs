@@ -480,6 +480,57 @@ fn the_only_voter_of_two_nodes_leaves_when_the_other_has_taken_over() {
     assert!(matches!(group.outcome(id), Some(Outcome::Applied(_))));
 }
 
+/// Makes the founder, which is the only voter, a replica of the second node.
+fn replicate_second(group: &mut Group) {
+    let replicate = TopologyChange::Replicate { node: node_id(1), primary: node_id(2) };
+    group.propose(1, vec![replicate]).expect("it leads");
+}
+
+#[test]
+fn the_vote_moves_to_the_primary_without_waiting_for_a_tick() {
+    let mut group = Group::founded();
+    let primary = group.join(2);
+    replicate_second(&mut group);
+    group.run();
+    assert_eq!(group.at(primary).status().voters, [RaftId(primary)].into());
+    assert_eq!(group.at(1).status().role, Role::Watcher);
+    group.cut.insert(1);
+    let id = group.propose(primary, setting("alone")).expect("it leads");
+    group.run();
+    assert!(matches!(group.outcome(id), Some(Outcome::Applied(_))));
+}
+
+#[test]
+fn a_silent_primary_gets_the_vote_only_when_it_is_back() {
+    let mut group = Group::founded();
+    let primary = group.join(2);
+    group.cut.insert(primary);
+    replicate_second(&mut group);
+    group.tick(100);
+    group.restart(1);
+    group.tick(100);
+    assert_eq!(group.at(1).status().voters, [RaftId(1)].into());
+    group.cut.clear();
+    group.tick(ELECTION_TICKS as u64);
+    assert_eq!(group.at(primary).status().voters, [RaftId(primary)].into());
+}
+
+/// Its driver follows the stream of topologies only while it knows no leader.
+#[test]
+fn a_learner_forgets_a_silent_leader() {
+    let (mut group, [leader, second, _]) = Group::of_three();
+    group.at(leader).propose_change(RaftConfChangeKind::Learner, RaftId(second));
+    group.run();
+    group.cut.insert(second);
+    assert_eq!(
+        (group.at(second).status().role, group.at(second).leader()),
+        (Role::Learner, Some(RaftId(leader)))
+    );
+    let due = group.at(second).ticks_until_due().expect("its driver must wake");
+    group.tick(due as u64);
+    assert_eq!((group.at(second).leader(), group.at(second).ticks_until_due()), (None, None));
+}
+
 #[test]
 fn who_has_left_is_not_asked_after_a_restart() {
     let (mut group, [_, second, third]) = Group::of_three();

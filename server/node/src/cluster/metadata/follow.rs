@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nuthatch_cluster::metadata::pacing::{Pacer, STREAM_HEARTBEAT_MS};
 use nuthatch_cluster::metadata::{Halt, Trail};
-use nuthatch_cluster::topology::{DecodeError, GroupId, RaftId, Topology};
+use nuthatch_cluster::topology::{DecodeError, GroupId, RaftId, Role, Topology};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, watch};
@@ -80,11 +80,13 @@ pub(crate) fn lead(
                     () = sender.closed() => return,
                     () = sleep(Duration::from_millis(STREAM_HEARTBEAT_MS - now_ms() % STREAM_HEARTBEAT_MS)) => {
                         // A node that was removed leads a group of its own, and has no more news of this one.
-                        if current.view().topology.group() != group {
+                        // A former voter no longer knows who leads.
+                        let view = current.view();
+                        if view.topology.group() != group || view.part == Role::Watcher {
                             return;
                         }
                         // Where there is no room, what is under way says as much.
-                        let leader = leader_out(&current.view());
+                        let leader = leader_out(&view);
                         let _ = sender.try_send(Ok(WatchResponse { index: sent, leader, ..Default::default() }));
                     }
                 }

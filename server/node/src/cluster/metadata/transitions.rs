@@ -3,7 +3,7 @@
 //! Events are derived by comparing consecutive views, so a change is logged whatever caused it. A node that catches up
 //! from a snapshot logs only the net change.
 
-use nuthatch_cluster::internal::property;
+use nuthatch_cluster::internal::{property, vote};
 use nuthatch_cluster::topology::{MigrationState, NodeState, Role, Shard, Topology};
 use nuthatch_proto::ids::NodeId;
 use tracing::{info, warn};
@@ -28,6 +28,8 @@ fn log_raft(before: &View, now: &View) {
         info!(role, "This node's Raft role changed");
     }
     let term = now.term;
+    // A former voter hears no more of its leader, and a vote that moves takes an election.
+    let expects_leader = before.part == now.part && !now.is_watcher() && !vote::is_moving(&now.topology);
     match now.leader {
         Some(_) if (before.leader, before.term, before.leads) == (now.leader, term, now.leads) => {}
         Some(_) if now.leads => info!(term, "This node was elected Raft leader"),
@@ -35,7 +37,7 @@ fn log_raft(before: &View, now: &View) {
             let leader = now.topology.node_by_raft_id(leader).map(|node| node.id.to_string());
             info!(leader, term, "Following a new Raft leader");
         }
-        None if before.leader.is_some() && before.part == now.part => warn!(term, "Lost the Raft leader"),
+        None if before.leader.is_some() && expects_leader => warn!(term, "Lost the Raft leader"),
         None => {}
     }
 }

@@ -25,7 +25,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::internal::{TopologyChange, vote};
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::replication::message::{Fenced, Message, Proposed};
 use nuthatch_cluster::replication::position::History;
@@ -517,6 +517,9 @@ fn propose(core: &Shares, proposed: Proposed) {
     core.shared.runtime.spawn(async move {
         let Proposed { number, change } = proposed;
         let change = TopologyChange::of_shard(shard, change);
+        if vote::holds_back(&shared.view().topology, &change) {
+            return shared.replication.tell(Event::Decided(number, Outcome::Refused)).await;
+        }
         let handover = switch::record(&shared.view().topology, &change);
         let outcome =
             outcome_of(shared.proposer.decide_changes([change].into_iter().chain(handover).collect()).await);

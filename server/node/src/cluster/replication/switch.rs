@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{KnownError, Property, TopologyChange, property};
+use nuthatch_cluster::internal::{KnownError, Property, TopologyChange, property, vote};
 use nuthatch_cluster::replication::{HandoverBlocker, Input};
 use nuthatch_cluster::topology::{ClusterVersion, Grant, Node, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
@@ -160,7 +160,7 @@ where
     }
 }
 
-/// Makes the request and waits for the decision.
+/// Makes the request, and waits for the decision and for the vote to follow it.
 async fn switch(
     shared: &Shared,
     asked: &Asked,
@@ -169,10 +169,18 @@ async fn switch(
     tokio::select! {
         biased;
         // The primary has been replaced meanwhile, whether it heard this or not.
-        switched = await_switch(shared, asked, RETRY_WINDOW + SWITCH_WITHIN) => return switched,
-        requested = request => requested?,
+        switched = await_switch(shared, asked, RETRY_WINDOW + SWITCH_WITHIN) => switched?,
+        requested = request => {
+            requested?;
+            await_switch(shared, asked, SWITCH_WITHIN).await?;
+        }
     }
-    await_switch(shared, asked, SWITCH_WITHIN).await
+    timeout(SWITCH_WITHIN, await_vote(shared)).await.map_err(|_| SwitchError::TooSlow)
+}
+
+/// In a cluster of two nodes, waits until the primary no longer needs its replica's vote.
+async fn await_vote(shared: &Shared) {
+    shared.views.until(|view| (!vote::is_moving(&view.topology)).then_some(())).await;
 }
 
 /// Makes that replica the primary of its shard, on the word of whichever node; afterwards that is applied here.
@@ -267,6 +275,8 @@ pub(crate) async fn leave(shared: &Arc<Shared>) {
             shared.replication.pause.hold(Switch::MakingWay, clock::now());
         }
     }
+    // If the other node does not take the vote, the group waits for this node's return.
+    let _ = timeout(LEAVE_WITHIN, await_vote(shared)).await;
     if shared.view().leads
         && shared.members.next_leader().is_some()
         && shared.raft.tell(MetadataEvent::GiveUpLead).is_ok()
