@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nuthatch_harness::simulation::Stall;
 use nuthatch_harness::{Cluster, Server, Shape, eventually};
 
 use crate::{SERVER, await_everywhere, blank, shard};
@@ -130,6 +131,16 @@ fn a_voter_that_becomes_a_replica_is_in_sync_only_without_its_vote() {
     assert_eq!(nodes[0].cluster_info("cluster_metadata_leader"), nodes[0].id());
     let _links = slow_down(&nodes);
     nodes[0].ok(&format!("CLUSTER REPLICATE {}", nodes[1].id()));
+    // The vote cannot move without this disk, but the data can.
+    nodes[0].stall(Stall::Disk, Duration::from_secs(60));
+    nodes[1].ok("SET key 1");
+    nodes[0].await_reply("DBSIZE", "1");
+    assert_eq!(nodes[1].last_reply(&["SET key 1", "WAIT 1 1000"]), ":0");
+    nodes[0].kill();
+    assert_eq!(nodes[1].converse(&["CLIENT DURABILITY INSYNC", "INCR key"]), ["+OK", ":2"]);
+
+    // It returns as a voter, like the replica of a cluster that is upgraded.
+    nodes[0].restart();
     nodes[1].await_in_sync(&nodes[0]);
     nodes[0].kill();
     assert_serves_alone(&nodes[1]);
