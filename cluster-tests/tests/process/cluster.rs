@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::{ELECTION, SERVER, await_everywhere, blank, form, join};
 
+mod followed;
 mod hidden;
 mod moved;
 mod moving;

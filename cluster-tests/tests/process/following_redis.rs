@@ -462,3 +462,44 @@ fn groups_of_streams_come_from_redis_and_go_to_it() {
     await_same(&last, &ours, &["copied", "told", "ours"]);
     assert_eq!(last.run("XINFO GROUPS s"), ours.run("XINFO GROUPS s"));
 }
+
+#[test]
+#[ignore = "needs Valkey 9.1"]
+fn valkey_follows_slots_that_arrive_and_leave_without_a_resync() {
+    let nodes = join(blank::<2>(&["--cluster-failover-timeout", "30000"]));
+    let [source, target] = &nodes;
+    source.await_reply("SET b stays", "OK");
+    source.run_all(&[
+        "SET {a}expires 1 EXAT 4000000000",
+        "SETRANGE {a}large 999999 x",
+        "RPUSH {a}list 1 2",
+        "SADD {a}set 1 2",
+        "ZADD {a}sorted 1 a",
+        "HSET {a}hash a 1 b 2",
+        "HEXPIREAT {a}hash 4000000000 FIELDS 1 a",
+        "XADD {a}stream * a 1",
+        "XGROUP CREATE {a}stream group 0",
+    ]);
+    let followers = nodes.each_ref().map(|node| {
+        let follower = Server::peer(Peer::Valkey, &[]);
+        follower.follow(node);
+        follower
+    });
+    let state = |server: &Server| {
+        let reads = [
+            "STRLEN {a}large",
+            "XINFO GROUPS {a}stream",
+            "EXPIRETIME {a}expires",
+            "HEXPIRETIME {a}hash FIELDS 2 a b",
+        ];
+        reads.map(|read| server.run(read))
+    };
+    let before = state(&followers[0]);
+    source.start_migration(15_495..=15_495, target);
+    target.await_reply("LINSERT {a}list BEFORE 2 between", "3");
+    followers[1].await_reply("LINDEX {a}list 1", "between");
+    followers[0].await_reply("DBSIZE", "1");
+    assert_eq!(followers[1].run("DBSIZE"), "7");
+    assert_eq!(state(&followers[1]), before);
+    assert_eq!(nodes.each_ref().map(|node| node.number("sync_full")), [1, 1]);
+}

@@ -18,7 +18,7 @@ pub use crate::command::keyspace::KeysProgress;
 pub use crate::engine::documents::Documents;
 pub use crate::engine::indexes::{SkippedIndexes, check_paths};
 pub use crate::engine::snapshot::{PartSink, SnapshotBacklog, Unsaved};
-pub use crate::execute::propagation::Unit;
+pub use crate::execute::propagation::{Unit, write_saved_key};
 pub use crate::execute::reservation::reserve_for;
 pub use crate::execute::transaction::{add_places, execute_in};
 pub use crate::execute::waiting::execute_or_wait;

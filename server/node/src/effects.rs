@@ -12,6 +12,7 @@ pub(crate) mod tap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use nuthatch_engine::Engine;
 use nuthatch_engine::internal::{Effect, EffectSink};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -174,8 +175,17 @@ impl Departures {
     }
 
     /// Call it before a slot is emptied, even one without keys: a standby must not take the result for the slot's data.
-    pub(crate) fn begin(&self, slot: Slot) {
+    /// Redis replicas that still have its keys must resync.
+    pub(crate) fn begin(&self, engine: &Engine, slot: Slot) {
         self.effects.log.remove_checkpoints(&[slot]);
+        let feed = &self.effects.feed;
+        if feed.covers(slot) && !engine.is_open(slot) {
+            feed.slots.remove(slot);
+            feed.slots.emptied.notify_one();
+            if engine.count_slot(slot, || ()).0 > 0 {
+                feed.dismiss();
+            }
+        }
     }
 }
 
@@ -185,6 +195,5 @@ impl EffectSink for Departures {
             self.effects.log.push(&self.lane, db, slot, effect);
             self.effects.log.bring_in_from(&self.lane);
         }
-        self.effects.feed.dismiss();
     }
 }

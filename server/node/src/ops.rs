@@ -14,6 +14,7 @@ pub(crate) mod maintenance;
 pub(crate) mod proxy_only;
 pub(crate) mod readiness;
 pub(crate) mod reconnect;
+pub(crate) mod replica_slots;
 pub(crate) mod save;
 pub(crate) mod sentinel;
 pub(crate) mod shutdown;

@@ -386,6 +386,7 @@ async fn serve(
         }
         tasks.spawn(import::obey(Arc::clone(node)).boxed());
         tasks.spawn(crate::ops::standby::run(Arc::clone(node), handle.clone()).boxed());
+        tasks.spawn(crate::ops::replica_slots::run(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()).boxed());
         if node.config.settings().service.memcached.is_enabled() {
             tasks.spawn(

@@ -11,9 +11,11 @@
 //! Not here: where the stream goes, and since when; that is the node's.
 
 mod render;
+mod saved;
 mod stream;
 mod told;
 
+pub use saved::write_saved_key;
 pub(crate) use told::changes;
 
 use nuthatch_proto::resp::encode_request;

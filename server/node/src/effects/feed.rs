@@ -11,14 +11,14 @@
 //! A follower that does not take what it is sent is cut off as any client is (`client-output-buffer-limit replica`): what
 //! is kept here counts. On a standalone node it can resume from the [`backlog`] ([`resync`]).
 //!
-//! Where a slot leaves a node of a cluster with keys left in it, they go at once, told by no command: who follows begins
-//! anew ([`super::Departures`]).
+//! On a cluster node the stream covers only the [`slots`] that the followers have.
 //!
 //! Neighbours: `net/connection/follow` talks to one follower, `admin/replication` answers about all of them.
 
 pub(crate) mod backlog;
 mod local_expiry;
 mod resync;
+mod slots;
 pub(crate) mod time;
 
 use std::sync::Arc;
@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 
 use self::backlog::{Backlog, Position};
 use self::local_expiry::LocalExpiry;
+use self::slots::Slots;
 use super::log::retention::Retention;
 use crate::clients::Client;
 use crate::clients::pushes::Chain;
@@ -155,6 +156,8 @@ struct Stream {
     idle_seconds: u64,
     /// Where the last request of [`Feed::request_acks`] begins and ends.
     asked: Option<(u64, u64)>,
+    /// The changes that wait behind a copy of arrived slots.
+    deferred: Option<Chain>,
 }
 
 impl Stream {
@@ -169,6 +172,21 @@ impl Stream {
 
     fn send(&mut self, bytes: &[u8]) {
         self.backlog.append(bytes);
+        let Some(deferred) = &mut self.deferred else { return self.deliver(bytes) };
+        deferred.append(|chunk| chunk.extend_from_slice(bytes));
+        let mut is_awaited = false;
+        for Place { follower, .. } in &self.followers {
+            follower.client.end_if_holds(deferred.len());
+            is_awaited |= !follower.client.is_killed();
+        }
+        if !is_awaited {
+            *deferred = Chain::default();
+        }
+        self.note_memory();
+    }
+
+    /// Passes on bytes that the offset already counts.
+    fn deliver(&mut self, bytes: &[u8]) {
         for Place { follower, kept } in &mut self.followers {
             match kept {
                 None => follower.client.push(bytes),
@@ -184,7 +202,8 @@ impl Stream {
 
     /// The bytes that wait for the end of a snapshot.
     fn unsent(&self) -> usize {
-        self.followers.iter().map(|place| place.kept.as_ref().map_or(0, Chain::len)).sum()
+        let kept = self.followers.iter().map(|place| &place.kept);
+        kept.chain([&self.deferred]).flatten().map(Chain::len).sum()
     }
 
     fn note_memory(&self) {
@@ -215,6 +234,7 @@ pub(crate) struct Feed {
     resent: AtomicU64,
     /// How many seconds somebody has followed.
     seconds: AtomicU64,
+    pub(crate) slots: Slots,
     stream: Mutex<Stream>,
 }
 

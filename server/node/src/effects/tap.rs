@@ -203,7 +203,7 @@ impl Tap {
             }
             self.effects.feed.local_expiry.note(db, slot, effect, is_local);
         }
-        if !self.effects.feed.is_on() {
+        if !self.effects.feed.covers(slot) {
             return;
         }
         let mut unit = self.unit.lock();
@@ -308,7 +308,9 @@ impl EffectSink for Tap {
     }
 
     fn replicate_as(&self, words: &[&[u8]]) {
-        if self.effects.feed.is_on() {
+        let feed = &self.effects.feed;
+        // Every such command names its key first.
+        if feed.is_on() && words.get(1).is_none_or(|key| feed.slots.contains(Slot::of_key(key))) {
             self.unit.lock().replicate_as(words);
         }
     }

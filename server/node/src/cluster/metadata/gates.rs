@@ -210,6 +210,11 @@ impl Gates {
                     Holding::Arriving => false,
                     // A copy changes only as its primary says.
                     Holding::Nothing if self.engine.is_passive() => true,
+                    // Redis replicas need the names of the keys. The migrations' sweep removes them afterwards.
+                    Holding::Nothing if !is_old && self.effects.feed.covers(slot) => {
+                        state.ceded = true;
+                        true
+                    }
                     Holding::Nothing => {
                         sweep(&self.engine, &self.departures, &self.reclaimer, slot);
                         false
@@ -239,21 +244,23 @@ impl Gates {
         let ready = self.look(topology, standing);
         self.forget_decided(topology);
         let ceased = std::mem::replace(&mut self.serves, standing.serves()) && !standing.serves();
-        // Replicas of Redis are sent commands, and none brings or takes a slot.
+        // Redis replicas must not go on following a node that has stopped serving its shard.
         let mut misleads = false;
+        let mine = topology.node(standing.me()).map(|node| node.shard);
         for slot in std::mem::take(&mut self.due) {
             let may_open = self.may_open(topology, standing, slot, ready);
             let is_followed = |slot| self.effects.feed.is_on() && self.engine.count_slot(slot, || ()).0 > 0;
             let state = &mut self.states[slot.index()];
             if !state.open && !state.held && !state.leaving && may_open {
                 self.opened = topology.owner(slot).map(|shard| (shard.id, shard.epoch));
-                misleads |= !state.used && is_followed(slot);
                 *state = State { open: true, used: true, ceded: false, ..*state };
                 let _turn = self.seat.turn();
                 self.engine.set_gate(slot, Gate::Open);
             }
             let deserted = std::mem::take(&mut state.deserted) && !state.open;
-            misleads |= deserted && topology.owner(slot).is_some() && is_followed(slot);
+            misleads |= deserted
+                && topology.owner(slot).is_some_and(|shard| Some(shard.id) == mine)
+                && is_followed(slot);
             if deserted || (ceased && state.open) {
                 self.engine.dismiss(slot);
             }
@@ -304,7 +311,7 @@ impl Gates {
 /// Removes the keys of a slot whose gate is shut.
 fn sweep(engine: &Engine, departures: &Departures, reclaimer: &Reclaimer<Removed>, slot: Slot) {
     debug_assert!(!engine.is_open(slot), "a slot is discarded only behind a shut gate");
-    departures.begin(slot);
+    departures.begin(engine, slot);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
     let mut context = Context::with_sink(clock::now(), departures, &mut stats, &mut rng);
     for db in 0..engine.databases() {

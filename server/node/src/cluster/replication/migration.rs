@@ -308,8 +308,8 @@ impl Core {
         self.applier.is_behind() && (queued.is_empty() || queued.iter().any(|id| !incoming.contains_key(id)))
     }
 
-    /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, or for a large value that
-    /// may be on its way into them.
+    /// Removes all keys of slots that are not served here; `false` if that would have to wait: for a script, for a large value that
+    /// may be on its way into them, or until Redis replicas were told to delete the keys.
     fn empty(&self, slots: impl Iterator<Item = Slot>) -> bool {
         let Some(_turn) = self.seat.turn_within(applier::PATIENCE).filter(|_| !self.has_stray_records())
         else {
@@ -318,14 +318,20 @@ impl Core {
         let departures = Departures::new(Arc::clone(&self.effects));
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
         let mut cx = Context::with_sink(self.effects.clock.now(), &departures, &mut stats, &mut rng);
+        let mut is_done = true;
         for slot in slots {
-            departures.begin(slot);
-            if self.engine.count_slot(slot, || ()).0 == 0 {
+            let has_keys = self.engine.count_slot(slot, || ()).0 > 0;
+            if has_keys && self.effects.feed.covers(slot) && !self.shared.view().shows(slot) {
+                is_done = false;
+                continue;
+            }
+            departures.begin(&self.engine, slot);
+            if !has_keys {
                 continue;
             }
             self.shared.replication.alignment.note_emptied(self.shared.view().topology.applied());
             self.engine.purge_slot(&mut cx, slot);
         }
-        true
+        is_done
     }
 }

@@ -205,8 +205,11 @@ fn take_snapshot(
     pipe: Option<Pipe>,
     begun: oneshot::Sender<(String, u64, String)>,
 ) -> io::Result<Option<Taken>> {
+    let _copying = (!introduction.rdb_only).then(|| node.effects.feed.slots.copying.lock());
     let contents = || {
+        let mut contents = Contents { for_valkey: introduction.valkey, ..node.snapshot_contents(None) };
         if !introduction.rdb_only {
+            node.effects.feed.align_slots(&mut contents.hidden);
             // A cluster node's data also changes without commands, so its replicas cannot resume.
             let with_backlog = !replica.silent && !introduction.without_keys && !node.in_cluster();
             let position = node.effects.feed.join(&node.engine, Arc::clone(replica), with_backlog);
@@ -217,7 +220,7 @@ fn take_snapshot(
             let _ =
                 begun.send((node.effects.feed.status().replid, node.effects.feed.offset(), String::new()));
         }
-        Contents { for_valkey: introduction.valkey, ..node.snapshot_contents(None) }
+        contents
     };
     let is_primary = || !node.role.is_replica() && !node.engine.is_passive();
     // Neither the last save nor writes may wait for a slow replica.

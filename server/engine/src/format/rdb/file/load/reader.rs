@@ -79,6 +79,20 @@ impl RdbKey<'_> {
         rdb::with_footer(self.value.to_vec(), self.format.version())
     }
 
+    /// The payload in two parts, under the oldest version that has its type. The key is from a file that this server wrote for
+    /// Redis. `None` for a hash with expiring fields, which Redis and Valkey encode differently.
+    pub(crate) fn portable_payload(&self) -> Option<(&[u8], Vec<u8>)> {
+        let version = match self.type_code() {
+            kind::HASH_METADATA => return None,
+            kind::STREAM_2 => rdb::save::COUNTED_STREAMS,
+            _ => rdb::Version::Oldest.number(),
+        };
+        let mut checksum = rdb::CRC64.digest();
+        checksum.update(self.value);
+        checksum.update(&version.to_le_bytes());
+        Some((self.value, [&version.to_le_bytes()[..], &checksum.finalize().to_le_bytes()].concat()))
+    }
+
     /// The option of `RESTORE` that keeps the key's eviction history, with its argument.
     pub fn restore_option(&self) -> Option<(&'static str, u64)> {
         self.used.restore_option()
