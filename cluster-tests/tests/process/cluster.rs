@@ -15,6 +15,7 @@ mod hidden;
 mod moved;
 mod moving;
 mod shares;
+mod slow_links;
 
 /// Waits until all nodes see the same cluster of so many members; how they see it.
 #[track_caller]

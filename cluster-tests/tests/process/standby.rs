@@ -4,6 +4,7 @@ mod load;
 mod memory;
 mod region;
 mod rollback;
+mod slow_link;
 
 use std::fs;
 use std::ops::Range;

@@ -38,7 +38,7 @@ pub struct Limits {
     pub drain_ms: u64,
     /// How much of the log may wait to be passed on before writers of the slots are slowed down.
     pub behind: u64,
-    /// For how long at a time they wait then, once the target has taken nothing for `pause_ms`.
+    /// For how long at a time they wait then, once the target has taken nothing for 250 ms.
     pub brake_ms: u64,
     /// After how long of following, without ever being near, they are slowed down too; after twice as long the gates are shut all the same.
     pub patience_ms: u64,
@@ -70,6 +70,13 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// The limits for a lease of that length. A cluster that tolerates longer stalls of a primary tolerates them in a handover too.
+    #[doc(hidden)]
+    pub fn with_lease(lease_ms: u64) -> Self {
+        let base = Self::default();
+        Self { pause_ms: lease_ms / 2, silence_ms: base.silence_ms.max(lease_ms), ..base }
+    }
+
     /// Whether one side has heard nothing of the other for too long.
     fn is_silence(&self, ms: u64) -> bool {
         ms >= self.silence_ms && !self.rules.broken(Mutation::EndlessSilence)

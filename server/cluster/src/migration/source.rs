@@ -22,6 +22,9 @@ const RELEASE_MS: u64 = 2;
 /// For how many milliseconds at a time they wait for keys, as long as less is owed to those each time.
 const TURN_MS: u64 = 100;
 
+/// After how many milliseconds in which the target has taken nothing they no longer wait for it.
+const STUCK_MS: u64 = 250;
+
 /// For how many bytes one reading counts: a sum has few, and is as much work.
 const PIECE: u64 = 64 * 1024;
 
@@ -250,13 +253,13 @@ impl Source {
     pub fn brakes(&mut self, now: Time, facts: &Facts) -> bool {
         let Phase::Sending(following) = self.phase else { return false };
         let is_late = following.is_some_and(|since| now.since(since) >= self.limits.patience_ms);
-        let Limits { lag, behind, brake_ms, pause_ms, .. } = self.limits;
+        let Limits { lag, behind, brake_ms, .. } = self.limits;
         let backlog = facts.unread.saturating_sub(lag) + self.owed(facts).saturating_sub(lag);
         // Until keys have had their turn; if there are no more, until the gates are shut.
         self.is_behind = backlog > behind || (self.is_behind && (backlog > 0 || facts.copied));
         let (was_on, since) = self.brake;
         // A target that is gone looks like a slow one for seconds: nobody waits all that time.
-        let is_stuck = now.since(self.advanced) >= pause_ms;
+        let is_stuck = now.since(self.advanced) >= STUCK_MS;
         let gains = !facts.copied && facts.unread <= lag && self.released.is_none_or(|then| backlog < then);
         let is_due = match (was_on, now.since(since)) {
             (true, waited) => !((is_stuck && waited >= brake_ms) || (gains && waited >= TURN_MS)),

@@ -180,9 +180,7 @@ fn reason(status: &Status) -> String {
 }
 
 fn endpoint(address: &PeerAddress) -> Result<Endpoint, CallError> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.map_err(|_| CallError::Address(address.clone()))?;
-    Ok(endpoint.http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(2 * KEEPALIVE))
+    Endpoint::from_shared(format!("http://{address}")).map_err(|_| CallError::Address(address.clone()))
 }
 
 /// The connections of this node to others.
@@ -191,8 +189,6 @@ pub(crate) struct Peers {
     pub(crate) credentials: Credentials,
     dialer: Dialer,
     channels: Mutex<Channels>,
-    /// To where slots move.
-    bulk: Mutex<Option<(PeerAddress, Channel)>>,
 }
 
 #[derive(Debug, Default)]
@@ -207,7 +203,6 @@ impl Peers {
             credentials: Credentials::default(),
             dialer: Dialer { source, tls },
             channels: Mutex::default(),
-            bulk: Mutex::default(),
         }
     }
 
@@ -216,20 +211,14 @@ impl Peers {
         Ok(self.stub(self.channel(address)?))
     }
 
-    /// A stub on a connection of its own, for streams of data that must not hold up anything else. There is one such
-    /// connection at a time.
+    /// A stub on a new connection, for one stream of data at a time. The stream must detect silence itself, because a keepalive
+    /// ping would wait behind its data.
     pub(crate) fn bulk_client(&self, address: &PeerAddress) -> Result<Client, CallError> {
-        let mut bulk = self.bulk.lock();
-        if let Some((_, channel)) = bulk.as_ref().filter(|(to, _)| to == address) {
-            return Ok(self.stub(channel.clone()));
-        }
         let endpoint = endpoint(address)?
             .initial_stream_window_size(BULK_WINDOW)
             .initial_connection_window_size(2 * BULK_WINDOW)
             .max_frame_size(BULK_FRAME);
-        let channel = self.connect_lazy(&endpoint, address);
-        *bulk = Some((address.clone(), channel.clone()));
-        Ok(self.stub(channel))
+        Ok(self.stub(self.connect_lazy(&endpoint, address)))
     }
 
     /// A connection to the primary at that address, to greet it on.
@@ -269,7 +258,8 @@ impl Peers {
             *used = now;
             return Ok(channel.clone());
         }
-        let endpoint = endpoint(address)?;
+        let endpoint =
+            endpoint(address)?.http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(2 * KEEPALIVE);
         if channels.open.len() >= CONNECTIONS_MAX {
             let oldest = channels.open.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone());
             oldest.and_then(|key| channels.open.remove(&key));

@@ -43,11 +43,12 @@ use crate::effects::Departures;
 use crate::sys::clock;
 use crate::sys::failpoints::{Failpoints, Place};
 use crate::sys::memory::{self, BUDGET};
+use crate::transport::peers::{Client, PeerAddress};
 
 /// How often it is looked which copies are not needed any more, in milliseconds: the group decides on all of them at once.
 const FINISH_EVERY_MS: u64 = 1_000;
 
-/// A frame has at most so many bytes of records.
+/// A target takes at most so many bytes of records at once.
 const PART: usize = 1024 * 1024;
 
 /// How long a stream is worked on before the thread's other tasks run. Its frames and answers share system calls meanwhile.
@@ -61,6 +62,8 @@ const BACKLOG_MIN: usize = 64 * 1024 * 1024;
 pub(super) struct Migrations {
     outgoing: BTreeMap<MigrationId, Outgoing>,
     incoming: BTreeMap<MigrationId, Incoming>,
+    /// The connections of committed ones, for the next. A new connection would have to grow its congestion window.
+    idle: Vec<(PeerAddress, Client)>,
     /// Incoming ones that have records in the applier's queue, in its order. They may have ended since.
     queued: Vec<MigrationId>,
     /// Those that were committed, and whose source keeps its copy.
@@ -104,6 +107,17 @@ impl Migrations {
         }
     }
 
+    /// Ends the decided ones. The connection of an aborted one may be dead or full, so it is closed.
+    fn end_outgoing(&mut self, topology: &Topology) {
+        let is_decided = |id: MigrationId| !topology.migration(id).is_some_and(Migration::is_syncing);
+        for (id, mut outgoing) in self.outgoing.extract_if(.., |id, _| is_decided(*id)) {
+            if topology.migration(id).is_some_and(|known| known.state == MigrationState::Committed) {
+                self.idle.extend(outgoing.connection.take());
+            }
+        }
+        self.idle.drain(..self.idle.len().saturating_sub(AT_ONCE));
+    }
+
     /// Whether nothing is under way that needs frequent ticks.
     pub(super) fn is_idle(&self) -> bool {
         self.outgoing.is_empty()
@@ -129,7 +143,7 @@ pub(super) fn see(core: &Shares, view: &View) {
     {
         let core = &mut *core.borrow_mut();
         core.migrations.note_commits(topology);
-        core.migrations.outgoing.retain(|id, _| is_syncing(id));
+        core.migrations.end_outgoing(topology);
         core.migrations.incoming.retain(|id, _| is_syncing(id));
     }
     start(core, topology);
@@ -172,6 +186,11 @@ pub(super) fn tick(core: &Shares) {
 fn propose(shared: &Arc<Shared>, changes: Vec<TopologyChange>) {
     let asking = Arc::clone(shared);
     shared.runtime.spawn(async move { asking.proposer.decide_changes(changes).await });
+}
+
+/// The limits under the cluster's `cluster-failover-timeout`.
+fn limits(shared: &Shared) -> Limits {
+    Limits::with_lease(shared.view().topology.timings().lease_ms)
 }
 
 /// Asks for an abort.

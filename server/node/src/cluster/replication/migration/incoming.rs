@@ -15,7 +15,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use nuthatch_budget::Account;
 use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::Said;
 use nuthatch_cluster::migration::target::{Step, Target};
 use nuthatch_cluster::mutation::Mutation;
@@ -33,7 +32,7 @@ use tokio::time::sleep;
 use tonic::Streaming;
 
 use super::arrivals::{self, Arrival, Arrivals};
-use super::{BURST, PART, give_up, propose};
+use super::{BURST, PART, give_up, limits, propose};
 use crate::cluster::metadata::Event as MetadataEvent;
 use crate::cluster::metadata::Shared;
 use crate::cluster::metadata::migration::progress::{Progress, Stage};
@@ -104,7 +103,7 @@ pub(in super::super) fn greeted(
     let task = tokio::task::spawn_local(take_all(core.clone(), id, frames));
     let incoming = Incoming {
         migration: migration.clone(),
-        machine: Target::new(now(), Limits::default()),
+        machine: Target::new(now(), limits(&core.borrow().shared)),
         out,
         rest: Vec::new(),
         marks: VecDeque::new(),
@@ -277,7 +276,7 @@ impl Core {
     /// Lets the source begin. Its silence counts from now.
     fn say_ready(&mut self, id: MigrationId) {
         let Some(incoming) = self.migrations.incoming.get_mut(&id) else { return };
-        incoming.machine = Target::new(now(), Limits::default());
+        incoming.machine = Target::new(now(), limits(&self.shared));
         self.say(id, Said::Ready);
         self.migrations.failpoints.reach(Place::TargetReady);
     }

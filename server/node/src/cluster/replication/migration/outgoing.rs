@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::migration::Limits;
 use nuthatch_cluster::migration::source::{Facts, Said, Source, Step};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::standby::checkpoint::Note;
@@ -31,7 +30,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 
 use super::reader::{Job, Reader, Reading};
-use super::{BURST, PART, clocks, give_up};
+use super::{BURST, clocks, give_up, limits};
 use crate::cluster::metadata::migration::progress::{Migrations, Progress, Stage};
 use crate::cluster::replication::driver::{Core, Shares, grown, now};
 use crate::cluster::replication::standby::LocalPrimary;
@@ -42,7 +41,7 @@ use crate::sys::failpoints::Place;
 use crate::sys::memory::Exempt;
 use crate::sys::mutation::is_broken;
 use crate::telemetry::totals::Total;
-use crate::transport::peers::PeerAddress;
+use crate::transport::peers::{CallError, Client, PeerAddress};
 
 /// How often the machine is asked while nothing happens.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -53,11 +52,17 @@ const GATES_WITHIN: Duration = Duration::from_millis(1);
 /// How long the target may take to take the call.
 const BEGIN_DEADLINE: Duration = Duration::from_secs(3);
 
+/// The most bytes of records in a frame. Each side hears the other once per frame, so on a slow link a long one looks like
+/// silence. A worker's share of a round fits.
+const FRAME_MAX: usize = 384 * 1024;
+
 /// A migration out of this shard.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     migration: Migration,
     machine: Source,
+    /// No other migration uses it meanwhile: this one's pings and handover would wait behind that one's window.
+    pub(super) connection: Option<(PeerAddress, Client)>,
     /// None while another thread has it.
     reader: Option<Reader>,
     /// Where the log ended when the gates were shut.
@@ -129,7 +134,8 @@ impl Outgoing {
         let task = tokio::task::spawn_local(converse(core.clone(), migration.id, address, greeting));
         let outgoing = Self {
             migration: migration.clone(),
-            machine: Source::new(now(), Limits::default()),
+            machine: Source::new(now(), limits(&core.borrow().shared)),
+            connection: None,
             reader: Some(reader),
             shut: None,
             checkpoints: Bytes::new(),
@@ -170,7 +176,7 @@ impl Outgoing {
     fn send_records(&mut self, mut records: Bytes) {
         let keys = self.reader.as_ref().map_or(0, Reader::keys);
         while !records.is_empty() {
-            let part = records.split_to(records.len().min(PART));
+            let part = records.split_to(records.len().min(FRAME_MAX));
             self.send(
                 part.len() as u64,
                 Frame::Records(MigrationRecords { start: self.sent, records: part, keys }),
@@ -188,7 +194,9 @@ impl Outgoing {
         for records in reading.records {
             self.send_records(records);
         }
-        for sum in reading.sums {
+        // The window does not count a whole slot's digest, so a run of them would delay the handover. The key counts at the end
+        // check empty slots.
+        for sum in reading.sums.into_iter().filter(|sum| sum.keys > 0) {
             self.send(wire::sum_length(&sum), Frame::Sum(sum));
         }
     }
@@ -246,8 +254,7 @@ async fn hear(
     address: &PeerAddress,
     frames: mpsc::UnboundedReceiver<MigrationFrame>,
 ) -> Result<(), String> {
-    let client = core.borrow().shared.peers.bulk_client(address);
-    let mut client = client.map_err(|error| error.to_string())?;
+    let mut client = core.borrow_mut().connect(id, address).map_err(|error| error.to_string())?;
     let data_clock = Arc::clone(&core.borrow().effects.clock);
     let asked = data_clock.now();
     let begun = timeout(BEGIN_DEADLINE, client.migrate(with_exempt_buffers(frames))).await;
@@ -397,6 +404,19 @@ fn take_back(core: &Core, id: MigrationId) {
 }
 
 impl Core {
+    /// Gives a migration an idle connection to its target, or a new one.
+    fn connect(&mut self, id: MigrationId, address: &PeerAddress) -> Result<Client, CallError> {
+        let idle = &mut self.migrations.idle;
+        let client = match idle.iter().position(|(to, _)| to == address) {
+            Some(index) => idle.remove(index).1,
+            None => self.shared.peers.bulk_client(address)?,
+        };
+        if let Some(outgoing) = self.migrations.outgoing.get_mut(&id) {
+            outgoing.connection = Some((address.clone(), client.clone()));
+        }
+        Ok(client)
+    }
+
     /// Shuts the gates and takes the slots' checkpoints. Returns whether the migration is undecided, or `None` if that has to wait.
     fn shut_gates(&mut self, id: MigrationId) -> Option<bool> {
         let (mut gates, log) = (self.gates.try_lock_for(GATES_WITHIN)?, &self.effects.log);
