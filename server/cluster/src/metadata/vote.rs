@@ -7,7 +7,7 @@ use crate::internal::TopologyChange;
 use crate::topology::{ClusterVersion, Node, RaftId, Role, Shard, Topology};
 
 /// From this version on, every member passes the vote to its primary. An older one keeps it, and must not be waited for.
-const PASSES_VOTE: ClusterVersion = ClusterVersion::LATEST;
+const PASSES_VOTE: ClusterVersion = ClusterVersion::V8;
 
 /// The shard and its replica, if these two nodes are the whole cluster.
 fn sole_shard(topology: &Topology) -> Option<(&Shard, &Node)> {

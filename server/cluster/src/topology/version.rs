@@ -35,6 +35,7 @@ impl ClusterVersion {
     /// acknowledgement for several appends, `FT.ALTER` and aliases of search indexes, and queries in rounds.
     pub const V7: Self = Self(7);
     /// Adds what a replica has yet to apply to its acknowledgements, and the call with which it orders messages behind writes.
+    /// Of two nodes, the replica is sure to pass its vote to the primary.
     pub const V8: Self = Self(8);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V8;
