@@ -73,10 +73,13 @@ fn await_applied(primary: &Server, replicas: usize) {
 
 /// The lines of all logs that tell of a change of role, a resync, a departure from the in-sync set or a warning.
 fn events(nodes: &[Server]) -> Vec<String> {
+    // A simulated thread reads 200 MB per second, so a burst does keep it busy, and the server says so.
+    let is_load_report = |line: &str| line.contains("A thread stalled thread=io cause=busy");
     let is_event = |line: &&str| {
-        [" warning ", " error ", "left the in-sync set", "is now the primary", "Starting resync"]
-            .iter()
-            .any(|part| line.contains(part))
+        !is_load_report(line)
+            && [" warning ", " error ", "left the in-sync set", "is now the primary", "Starting resync"]
+                .iter()
+                .any(|part| line.contains(part))
     };
     nodes
         .iter()

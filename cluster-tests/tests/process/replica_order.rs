@@ -66,6 +66,35 @@ fn a_replica_that_has_lost_its_primary_still_delivers_messages() {
 }
 
 #[test]
+fn messages_that_have_waited_do_not_overflow_a_subscriber() {
+    simulate!();
+    let options = ["--enable-debug-command", "yes", "--client-output-buffer-limit", "pubsub 8mb 8mb 60"];
+    let [primary, replica, other] = single_layout::start(&options);
+    let mut subscriber = subscriber(&replica, "SUBSCRIBE");
+    let mut publisher = other.connect();
+    let mut writer = primary.connect();
+    std::thread::scope(|threads| {
+        threads.spawn(|| replica.ok("DEBUG SLEEP 3"));
+        threads.spawn(|| {
+            std::thread::sleep(Duration::from_millis(100));
+            writer.run("SET a 1");
+            for number in 0..200 {
+                publisher.run_words(&[
+                    "PUBLISH",
+                    "changed",
+                    &format!("{number:03}{}", text(number, 100_000)),
+                ]);
+                std::thread::sleep(Duration::from_millis(5));
+            }
+        });
+        for number in 0..200 {
+            let message = subscriber.frame().expect("the subscriber stays connected");
+            assert!(crate::proxy::flatten(&message)[2].starts_with(&format!("{number:03}")));
+        }
+    });
+}
+
+#[test]
 fn a_busy_replica_delays_wait_but_no_insync_write() {
     simulate!();
     let [primary, replica] = shard(&["--enable-debug-command", "yes"]);

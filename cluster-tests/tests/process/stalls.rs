@@ -150,7 +150,7 @@ fn writes_that_wait_for_a_slow_read_at_a_replica_survive_its_promotion() {
     script.run("READONLY");
     script.send_line("EVAL_RO \"redis.call('GET', KEYS[1]) while true do end\" 1 key");
     nodes[1].await_error("PING", "BUSY ");
-    assert_eq!(nodes[0].converse(&["SET key value", "WAIT 1 0"]), ["+OK", ":1"]);
+    assert_eq!(nodes[0].converse(&["CLIENT DURABILITY insync", "SET key value"]), ["+OK", "+OK"]);
     nodes[0].kill();
     eventually("a failover begins", || {
         nodes.iter().any(|node| node.log().contains("proposing a new primary"))

@@ -183,3 +183,29 @@ fn a_slot_far_above_the_output_limit_comes_and_goes_at_the_pace_of_slow_follower
     assert_eq!(nodes.each_ref().map(|node| node.number("sync_full")), [1, 1]);
     eventually("the source frees the keys", || source.number("used_memory_dataset") < filled - 10_000_000);
 }
+
+#[test]
+fn a_stopped_follower_does_not_keep_a_full_target_from_taking_writes() {
+    simulate!();
+    let [source, target] = join(blank(&["--memory-limit", "128mb", "--repl-timeout", "600"]));
+    let mut client = source.connect();
+    for key in 0..600 {
+        client.run_words(&["SET", &format!("{{b}}{key}"), &text(key, 100_000)]);
+    }
+    source.start_migration(0..=0, &target);
+    let id = target.id();
+    eventually("the target has a slot", || target.run("CLUSTER SLOTS").contains(&id));
+    let follower = follower_of(&target);
+    follower.signal("STOP");
+    source.start_migration(3300..=3300, &target);
+    target.await_reply("EXISTS {b}0", "1");
+    let mut client = target.connect();
+    let mut refused = 0;
+    for write in 0..1_500 {
+        let reply = client.call(&["SET", "{b}0", &text(write, 50_000)]).expect("the write is answered");
+        refused += usize::from(matches!(reply, Frame::Error(_)));
+        thread::sleep(Duration::from_millis(2));
+    }
+    assert!(refused < 100, "{refused} writes were refused");
+    assert_eq!(target.number("connected_slaves"), 0);
+}

@@ -11,8 +11,9 @@ pub(super) fn check_order(deployment: &Deployment, step: usize) {
         let mut writer = deployment.nodes[shard.members[0]].server.connect();
         let replica = &deployment.nodes[last].server;
         let mut reader = replica.connect();
-        reader.run("READONLY");
-        if deployment.has(Feature::Single) {
+        if deployment.has(Feature::Sharded) {
+            reader.run("READONLY");
+        } else {
             let mut subscriber = replica.connect();
             subscriber.run("SUBSCRIBE order");
             writer.run_pipeline(&[vec!["SET", &key, "announced"], vec!["PUBLISH", "order", ""]]);

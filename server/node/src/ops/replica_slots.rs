@@ -23,6 +23,7 @@ use crate::state::Node;
 use crate::state::shutdown::Stage;
 use crate::storage::pipe::{Piece, Pipe};
 use crate::storage::snapshot::Contents;
+use crate::sys::memory::BUDGET;
 use crate::sys::workers::yield_to_requests;
 use crate::sys::{clock, headroom};
 
@@ -86,7 +87,16 @@ fn wait_for_readers(node: &Node) -> io::Result<()> {
     let feed = &node.effects.feed;
     let began = clock::monotonic();
     let timeout = Duration::from_secs(node.config.settings().replication.timeout);
-    wait_while(node, || feed.has_congested_follower() && began.elapsed() < timeout)?;
+    // Refused writes add nothing to the deferred changes, so those would never reach the replicas' limit.
+    let blocks_writes = || {
+        let cannot_evict = !BUDGET.limits().evicts || BUDGET.has_nothing_to_evict();
+        let is_full = BUDGET.refuses_writes() || (cannot_evict && BUDGET.is_full(0));
+        is_full && feed.has_deferred_much()
+    };
+    wait_while(node, || feed.has_congested_follower() && began.elapsed() < timeout && !blocks_writes())?;
+    if blocks_writes() {
+        return Err(io::Error::other("the changes that wait behind them have filled the memory"));
+    }
     if began.elapsed() >= timeout {
         feed.disconnect_congested();
     }

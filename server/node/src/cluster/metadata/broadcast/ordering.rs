@@ -3,6 +3,7 @@
 //! Messages and writes travel apart. So the replica holds the messages for the subscribers of its own port, asks the primary where
 //! the log ends (a *read index*), and delivers them once it has applied that much. Clients of a proxy port read from the primary.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::{DEADLINE, OVERHEAD, QUEUE_MAX};
+use super::{DEADLINE, OVERHEAD};
 use crate::clients::pubsub::{Kind, Pubsub, Stamp};
 use crate::cluster::metadata::reattach::sole_shard;
 use crate::cluster::metadata::shared::Shared;
@@ -25,6 +26,9 @@ const POLL: Duration = Duration::from_millis(10);
 /// For how long messages wait for a replication link that is down. A partitioned replica must still deliver them.
 const LINK_TIMEOUT_MS: u64 = 2_000;
 
+/// How many bytes of messages wait at most. They are delivered at once, so this is far below a subscriber's output limit.
+const HELD_MAX: u64 = 4 * 1024 * 1024;
+
 /// The messages that wait for writes.
 #[derive(Debug, Default)]
 pub(super) struct HeldMessages {
@@ -34,7 +38,7 @@ pub(super) struct HeldMessages {
 
 #[derive(Debug, Default)]
 struct Queue {
-    messages: Vec<Message>,
+    messages: VecDeque<Message>,
     bytes: usize,
     /// How many messages have left it.
     delivered: usize,
@@ -59,7 +63,7 @@ impl Queue {
         let bytes = cost(channel, payload);
         self.bytes += bytes;
         let _exempt = Exempt::new(bytes);
-        self.messages.push(Message {
+        self.messages.push_back(Message {
             kind,
             stamp,
             channel: channel.into(),
@@ -80,7 +84,9 @@ impl Queue {
             }
         }
         self.delivered += count;
-        self.messages.shrink_to(2 * self.messages.len());
+        if self.messages.is_empty() {
+            self.messages = VecDeque::new();
+        }
     }
 
     fn end(&self) -> usize {
@@ -92,30 +98,30 @@ impl Shared {
     /// Delivers a message that another node, or a client of the proxy port, has published.
     pub(crate) fn deliver_message(&self, kind: Kind, stamp: Stamp, channel: &[u8], payload: &[u8]) {
         let held = &self.broadcast.held;
-        let bytes = cost(channel, payload);
         let mut queue = held.queue.lock();
-        if !queue.messages.is_empty() || followed_epoch(self).is_some() {
-            let capacity = QUEUE_MAX.min(usize::try_from(BUDGET.client_limit()).unwrap_or(usize::MAX));
-            if queue.bytes + bytes <= capacity {
-                let subscribers = match kind {
-                    Kind::ShardChannel => self.pubsub.subscribers(kind, channel),
-                    Kind::Channel | Kind::Pattern => self.pubsub.publish_to_proxied(stamp, channel, payload),
-                };
-                if subscribers > 0 {
-                    queue.push(kind, stamp, channel, payload);
-                    held.added.notify_one();
-                }
-                return;
-            }
-            // An early message is better than a lost one.
-            let end = queue.end();
-            queue.deliver(end, &self.pubsub);
+        if queue.messages.is_empty() && followed_epoch(self).is_none() {
+            drop(queue);
+            match kind {
+                Kind::ShardChannel => self.pubsub.publish_shard_broadcast(stamp, channel, payload),
+                Kind::Channel | Kind::Pattern => self.pubsub.publish_broadcast(stamp, channel, payload),
+            };
+            return;
         }
-        drop(queue);
-        match kind {
-            Kind::ShardChannel => self.pubsub.publish_shard_broadcast(stamp, channel, payload),
-            Kind::Channel | Kind::Pattern => self.pubsub.publish_broadcast(stamp, channel, payload),
+        let subscribers = match kind {
+            Kind::ShardChannel => self.pubsub.subscribers(kind, channel),
+            Kind::Channel | Kind::Pattern => self.pubsub.publish_to_proxied(stamp, channel, payload),
         };
+        if subscribers == 0 {
+            return;
+        }
+        // An early message is better than a lost one.
+        let capacity = HELD_MAX.min(BUDGET.client_limit() / 4) as usize;
+        while !queue.messages.is_empty() && queue.bytes + cost(channel, payload) > capacity {
+            let next = queue.delivered + 1;
+            queue.deliver(next, &self.pubsub);
+        }
+        queue.push(kind, stamp, channel, payload);
+        held.added.notify_one();
     }
 }
 
