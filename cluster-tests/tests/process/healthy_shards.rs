@@ -268,6 +268,23 @@ fn a_promoted_replica_has_what_its_slower_sibling_lacks() {
 }
 
 #[test]
+fn a_promoted_replica_serves_although_the_link_to_its_sibling_trickles() {
+    simulate!([1, 2]);
+    let [mut primary, fast, slow] = single_layout::start(&[]);
+    let links = [primary.link_to(&slow), fast.link_to(&slow)];
+    for link in &links {
+        link.shape(Duration::ZERO, Some(100_000));
+    }
+    burst(&primary, 1, 1, 3 * MB / 2);
+    fast.await_reply("DBSIZE", "1");
+    primary.kill();
+    let killed_at = Instant::now();
+    fast.await_reply("SET a 1", "OK");
+    // The sibling would need 15 s to catch up.
+    assert!(killed_at.elapsed() < Duration::from_secs(6), "{:?}", killed_at.elapsed());
+}
+
+#[test]
 fn one_replica_keeps_its_copy_until_the_other_is_in_sync() {
     simulate!([1, 2, 3]);
     let nodes: [Server; 5] = form(blank(&["--repl-backlog-size", "1mb"]), 1, 2);

@@ -45,6 +45,7 @@ pub(super) struct Peer {
     pub(super) grant: Grant,
     /// Whether nothing is committed without it.
     pub(super) required: bool,
+    required_since: Time,
     /// Whether the metadata has it in the in-sync set. It is required from the proposal on.
     is_in_sync: bool,
     pub(super) session: Session,
@@ -75,6 +76,7 @@ impl Peer {
         Self {
             grant,
             required: false,
+            required_since: now,
             is_in_sync: false,
             session: Session(0),
             stage: Stage::Unknown,
@@ -153,7 +155,9 @@ impl Peer {
         // The end of a burst is as old as the whole burst took to send.
         let transfer_ms = lacks.max(self.peak_lag) / timings.pace_bytes;
         let allowed_ms = 2 * timings.lease_ms + transfer_ms.min(timings.slow_ms);
-        let is_slow = self.covered.is_some_and(|covered| now.since(covered) > allowed_ms);
+        // A new primary serves only when its replicas have caught up, so a trickle must not hold it up either.
+        let lacks_since = self.covered.or(self.acked.map(|_| self.required_since));
+        let is_slow = lacks_since.is_some_and(|since| now.since(since) > allowed_ms);
         now.since(self.heard) >= timings.shrink_ms || lacks_much || is_slow
     }
 
@@ -221,6 +225,7 @@ impl Peers {
             let before = std::mem::replace(&mut peer.required, required(peer.grant));
             if peer.required && !before {
                 (peer.heard, peer.caught_up) = (now, None);
+                peer.required_since = now;
             }
         }
         let latest: Vec<Grant> = self.0.iter().map(|peer| peer.grant).collect();

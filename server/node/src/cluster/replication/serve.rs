@@ -216,6 +216,10 @@ impl Conversation {
         tracing::info!(replica = %to.node, %kind, "Starting resync of a replica");
         effects.feed.count_sync(kind == SyncKind::Partial);
         effects.feed.count_resent(self.lacks);
+        if matches!(self.stage, Stage::Streaming) {
+            // This ping says that the replica was heard. On a slow link, the first records would say so too late.
+            self.ready.push_records(self.cursor, Bytes::new());
+        }
     }
 
     /// How many bytes of the log the replica was sent and has not acknowledged.
