@@ -109,12 +109,12 @@ impl Migrations {
 
     /// Ends the decided ones. The connection of an aborted one may be dead or full, so it is closed.
     fn end_outgoing(&mut self, topology: &Topology) {
-        let is_decided = |id: MigrationId| !topology.migration(id).is_some_and(Migration::is_syncing);
-        for (id, mut outgoing) in self.outgoing.extract_if(.., |id, _| is_decided(*id)) {
-            if topology.migration(id).is_some_and(|known| known.state == MigrationState::Committed) {
+        for (id, outgoing) in &mut self.outgoing {
+            if topology.migration(*id).is_some_and(|known| known.state == MigrationState::Committed) {
                 self.idle.extend(outgoing.connection.take());
             }
         }
+        self.outgoing.retain(|id, _| topology.migration(*id).is_some_and(Migration::is_syncing));
         self.idle.drain(..self.idle.len().saturating_sub(AT_ONCE));
     }
 
