@@ -59,10 +59,10 @@ fn digests(server: &Server) -> BTreeMap<(&'static str, String), String> {
     let mut digests = BTreeMap::new();
     for select in DATABASES {
         connection.run(select);
-        let keys = connection.ask("KEYS *").unwrap();
+        let keys = connection.ask("KEYS *").expect("a reply to KEYS");
         for key in keys.as_elements().into_iter().flatten().filter_map(Frame::as_text) {
             let replies = connection.ask_all(&[vec!["DEBUG", "DIGEST-VALUE", key], vec!["PEXPIRETIME", key]]);
-            digests.insert((select, key.to_owned()), format!("{:?}", replies.unwrap()));
+            digests.insert((select, key.to_owned()), format!("{:?}", replies.expect("replies")));
         }
     }
     digests
@@ -84,7 +84,7 @@ fn write_everywhere(nodes: &[Server]) {
         for (select, tag) in DATABASES.into_iter().cycle().zip(TAGS) {
             connection.run(select);
             for write in WRITES {
-                let reply = [connection.ask(&write.replace('#', tag)).unwrap()];
+                let reply = [connection.ask(&write.replace('#', tag)).expect("a reply to a write")];
                 let error = first_error(&reply);
                 assert!(error.is_none_or(|error| error.starts_with("MOVED")), "{write}: {error:?}");
             }

@@ -18,7 +18,7 @@ fn fill(node: &Server, tags: &[&str], bytes: usize, size: usize) -> usize {
             connection.run_words(&["SET", &format!("{{{tag}}}{key}"), &text(key, size)]);
         }
     }
-    node.run("DBSIZE").parse().unwrap()
+    node.run("DBSIZE").parse().expect("a number of keys")
 }
 
 #[track_caller]
