@@ -242,9 +242,9 @@ fn the_last_copy_still_waits_while_it_knows_that_it_is_marked_as_failed() {
     write_alone(&primary);
     primary.signal("TERM");
     await_log(&primary, RUNNING);
-    // It answers probes too late, but still hears the metadata group.
+    // It answers probes too late, but still hears the metadata group. A delay of whole probe intervals would race with the leader's check.
     let links = others.each_ref().map(|other| primary.link_to(other));
-    links.iter().for_each(|link| link.shape(Duration::from_millis(1500), None));
+    links.iter().for_each(|link| link.shape(Duration::from_millis(1750), None));
     eventually("it is marked as failed", || {
         others[0].run("CLUSTER NODES").lines().any(|line| line.starts_with(&id) && line.contains(",fail "))
     });
