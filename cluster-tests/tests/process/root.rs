@@ -75,6 +75,7 @@ mod tracking;
 mod two_nodes;
 mod users;
 mod versions;
+mod waits;
 
 use std::fs;
 use std::path::Path;
