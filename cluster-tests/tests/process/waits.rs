@@ -48,8 +48,20 @@ const HELD: [Held; 8] = [
         reply: ":",
         at_eof: AtEof::Ends,
     },
-    Held { causes: &[], request: "BLPOP list 0", releases: &["RPUSH list a"], reply: "*2", at_eof: AtEof::Ends },
-    Held { causes: &[], request: "WAIT 1 0", releases: &["CLIENT UNBLOCK ID"], reply: ":0", at_eof: AtEof::Ends },
+    Held {
+        causes: &[],
+        request: "BLPOP list 0",
+        releases: &["RPUSH list a"],
+        reply: "*2",
+        at_eof: AtEof::Ends,
+    },
+    Held {
+        causes: &[],
+        request: "WAIT 1 0",
+        releases: &["CLIENT UNBLOCK ID"],
+        reply: ":0",
+        at_eof: AtEof::Ends,
+    },
     Held {
         causes: &[],
         request: "WAITAOF 0 1 0",
@@ -109,7 +121,11 @@ const STANDALONE: [Passing; 2] =
 const IN_CLUSTER: [Passing; 5] = [
     ("ACL SETUSER reader on", "acl|setuser", "+OK"),
     ("ACL DELUSER reader", "acl|deluser", ":1"),
-    (r##"FUNCTION LOAD "#!lua name=a\nredis.register_function('f', function() end)""##, "function|load", "$1"),
+    (
+        r##"FUNCTION LOAD "#!lua name=a\nredis.register_function('f', function() end)""##,
+        "function|load",
+        "$1",
+    ),
     ("CONFIG SET cluster-durability insync", "config|set", "+OK"),
     ("CLUSTER CANCELSLOTMIGRATIONS", "cluster|cancelslotmigrations", ""),
 ];

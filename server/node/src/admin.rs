@@ -1,9 +1,9 @@
 //! Commands about the connection, the server and the cluster: everything that is not about keys.
 //!
-//! Most are answered at once ([`run`]). Those that wait for something (a commit of the metadata group, a time) are
-//! deferred: the connection keeps the arguments, lets other connections run, and comes back with [`wait`].
+//! Most are answered at once ([`run`]). One that waits for something, such as a commit of the metadata group,
+//! leaves a task in its session ([`Session::finish`]).
 
-mod acl;
+pub(crate) mod acl;
 pub(crate) mod audit;
 pub(crate) mod client;
 mod client_filter;
@@ -13,7 +13,6 @@ mod connection;
 mod consistency;
 pub(crate) mod debug;
 pub(crate) mod failover;
-mod flow;
 pub(crate) mod flush;
 mod function;
 mod hotkeys;
@@ -37,8 +36,6 @@ mod slowlog;
 pub(crate) mod tracking;
 pub(crate) mod wait;
 
-use std::sync::Arc;
-
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -46,11 +43,9 @@ use nuthatch_proto::slot::Slot;
 
 use self::acl::edit;
 use self::cluster::{Change, Query};
-pub(crate) use self::flow::{Deferral, Flow};
 use crate::clients::pubsub::Kind;
-use crate::clients::users::Definition;
-use crate::cluster::shard::waiting::Waiting;
 use crate::state::Node;
+use crate::state::deferral::{Deferral, Flow, Rules, Task, TaskCall};
 use crate::state::session::Session;
 
 /// Redis's error for options that make no sense.
@@ -217,7 +212,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ScriptFlush => script::flush(&call, reply),
         C::ScriptKill | C::FunctionKill => script::kill(&call, command == C::FunctionKill, reply),
         C::ScriptShow => script::show(&call, reply),
-        C::Migrate => return Flow::Defer(Deferral::Migrate),
+        C::Migrate => return call.session.defer(Deferral::Finish(Task::Migrate, Rules::Write)),
         C::Monitor => server::monitor(&call, reply),
         C::PfSelfTest => server::pfselftest(&call, reply),
         C::Lolwut => server::lolwut(args, reply),
@@ -246,7 +241,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::MemoryMallocStats => {
             reply.verbatim("txt", b"mimalloc keeps no statistics of its allocations here.\n")
         }
-        C::MemoryPurge => return memory::purge(&call.node.freeing),
+        C::MemoryPurge => return memory::purge(&call, reply),
         C::MemoryStats => memory::stats(call, reply),
 
         C::ClusterCountFailureReports => return read(Query::CountFailureReports, &call, reply),
@@ -255,7 +250,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::ClusterGetKeysInSlot => return read(Query::GetKeysInSlot, &call, reply),
         C::ClusterGetSlotMigrations => return read(Query::GetSlotMigrations, &call, reply),
         C::ClusterImport if call.node.looks_standalone_to(&call.session.client) => reply.error(NO_CLUSTER),
-        C::ClusterImport => return Flow::Defer(Deferral::Import),
+        C::ClusterImport => return import::begin_task(call.session),
         C::ClusterInfo => return read(Query::Info, &call, reply),
         C::ClusterKeySlot => return read(Query::KeySlot, &call, reply),
         C::ClusterLinks => return read(Query::Links, &call, reply),
@@ -294,89 +289,6 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
     Flow::Done
 }
 
-/// Runs a command that was deferred.
-pub(crate) async fn wait(
-    node: &Arc<Node>,
-    waiting: &Waiting,
-    session: &mut Session,
-    command: Deferral,
-    args: Args<'_>,
-    definitions: &[Definition],
-    replies: &mut Vec<u8>,
-) -> Flow {
-    if command == Deferral::ClusterExec {
-        cluster::exec(node, session, replies).await;
-        return Flow::Done;
-    }
-    let mut reply = ReplyWriter::new(replies, session.protocol());
-    match command {
-        Deferral::Paused => pause::wait(&node.pause, &node.scripts, session, args).await,
-        Deferral::Users(command) => {
-            return edit::run_in_cluster(command, node, &session.client, args, definitions, &mut reply).await;
-        }
-        Deferral::Libraries => function::edit_in_cluster(node, args, &mut reply).await,
-        Deferral::Promotion => {
-            node.role.settled().await;
-            reply.ok();
-        }
-        Deferral::SentinelFailover => sentinel::failover(node, session, args, &mut reply).await,
-        Deferral::Import => import::import(node, args, &mut reply).await,
-        Deferral::Purge => memory::purged(&node.freeing, &mut reply).await,
-        Deferral::Save => persistence::saved(node, &mut reply).await,
-        Deferral::Reload { save, flush } => {
-            persistence::reloaded(node, save, flush, &mut reply).await;
-        }
-        Deferral::ShutDown(wish) => return persistence::shut_down(node, wish, &mut reply).await,
-        Deferral::DebugSleep => debug::sleep(&node.engine, args, &mut reply).await,
-        // Handled above, by `dispatch/deferred` or by the connection.
-        Deferral::Follow
-        | Deferral::Standby
-        | Deferral::Renamed
-        | Deferral::ItemUpdate
-        | Deferral::Forwarding
-        | Deferral::Position
-        | Deferral::Memory
-        | Deferral::Replicas
-        | Deferral::Receipts
-        | Deferral::Element
-        | Deferral::Conflict(_)
-        | Deferral::Draining
-        | Deferral::Interpreter
-        | Deferral::OtherKeys
-        | Deferral::Script
-        | Deferral::Migrate
-        | Deferral::Step
-        | Deferral::Query
-        | Deferral::RemoteSearch
-        | Deferral::ClusterExec => {}
-        Deferral::Flush => {
-            let dropped = flush::drop_cluster_indexes(node, session, args).await;
-            flush::wait(&node.engine, &node.freeing).await;
-            match dropped {
-                Ok(()) => reply.ok(),
-                Err(error) => reply.error(&error),
-            }
-        }
-        Deferral::Wait => return wait::wait(node, waiting, session, args, &mut reply).await,
-        Deferral::WaitAof => return wait::wait_aof(node, session, args, &mut reply).await,
-        Deferral::Cluster(change) => match &node.cluster {
-            Some(handle)
-                if change == Change::ConfigSet
-                    && session.client.forwarded.is_some()
-                    && cluster::settings::is_repeat(handle, args).await =>
-            {
-                reply.ok()
-            }
-            Some(handle) => {
-                let call = cluster::Call { handle, node, args, db: session.db };
-                cluster::change(change, call, &mut reply).await;
-            }
-            None => reply.error(NO_CLUSTER),
-        },
-    }
-    Flow::Done
-}
-
 /// CLUSTER's readings are answered at once.
 fn read(query: Query, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match call.node.cluster.as_ref().filter(|_| !call.node.looks_standalone_to(&call.session.client)) {
@@ -399,10 +311,34 @@ fn is_leaving(call: &Call<'_>) -> bool {
 /// CLUSTER's changes wait for the metadata group.
 fn change(change: Change, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     if !call.node.looks_standalone_to(&call.session.client) {
-        return Flow::Defer(Deferral::Cluster(change));
+        return defer_change(change, call.session);
     }
     reply.error(NO_CLUSTER);
     Flow::Done
+}
+
+fn defer_change(change: Change, session: &Session) -> Flow {
+    session.finish(Rules::Work, async move |TaskCall { node, session, args, mut reply, .. }| {
+        let Some(handle) = &node.cluster else {
+            reply.error(NO_CLUSTER);
+            return Flow::Done;
+        };
+        let may_be_repeat = change == Change::ConfigSet && session.client.forwarded.is_some();
+        if may_be_repeat && cluster::settings::is_repeat(handle, args).await {
+            reply.ok();
+        } else {
+            cluster::change(change, cluster::Call { handle, node, args, db: session.db }, &mut reply).await;
+        }
+        Flow::Done
+    })
+}
+
+/// EXEC of commands that are all about the cluster.
+pub(crate) fn defer_cluster_transaction(session: &Session) -> Flow {
+    session.finish(Rules::Untimed, async |call| {
+        cluster::exec(call.node, call.session, call.reply).await;
+        Flow::Done
+    })
 }
 
 fn help(args: Args<'_>, reply: &mut ReplyWriter<'_>) {

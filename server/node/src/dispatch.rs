@@ -38,7 +38,7 @@ mod resolve;
 mod route;
 
 // Work between batches.
-pub(crate) mod deferred;
+mod deferred;
 pub(crate) mod expiry;
 pub(crate) mod memory;
 mod migrate;
@@ -61,7 +61,11 @@ pub(crate) mod resume;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::admit::freshness;
 pub(crate) use self::admit::memory::logged_copies;
 pub(crate) use self::batch::Batch;
+pub(crate) use self::deferred::Deferred;
+pub(crate) use self::migrate::migrate;
 pub(crate) use self::pipeline::Turn;
+pub(crate) use self::wait::wait_for_scripts;
 pub(crate) use self::window::Window;

@@ -3,6 +3,7 @@
 //! `Node` only holds the parts together. The layers below this one cannot see it and receive the parts they use.
 
 pub(crate) mod blocked;
+pub(crate) mod deferral;
 pub(crate) mod failover;
 pub(crate) mod freshness;
 pub(crate) mod keys;
@@ -18,6 +19,7 @@ pub(crate) mod shared;
 pub(crate) mod shutdown;
 pub(crate) mod split;
 pub(crate) mod stamped;
+pub(crate) mod stepper;
 
 use std::io;
 use std::sync::atomic::AtomicBool;

@@ -1,6 +1,6 @@
 //! The ACL subcommands that change no user. The others are in [`edit`].
 
-pub(super) mod edit;
+pub(crate) mod edit;
 
 use std::path::PathBuf;
 

@@ -5,10 +5,11 @@ use nuthatch_acl::{Denial, Violation};
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
-use super::{Flow, client, text};
+use super::{client, text};
 use crate::clients::Progress;
 use crate::clients::monitors::Sender;
 use crate::state::Node;
+use crate::state::deferral::Flow;
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::telemetry::acl_log::{Event, Reason};
@@ -33,8 +34,8 @@ pub(crate) fn command(
         return;
     }
     let outcome = match flow {
-        _ if flow.is_retry() => return,
-        Flow::Defer(_) => Outcome::Started,
+        Flow::Retry => return,
+        Flow::Pending | Flow::Suspended => Outcome::Started,
         Flow::Done | Flow::Close if reply.starts_with(b"-") => Outcome::Error,
         Flow::Done | Flow::Close => Outcome::Ok,
     };

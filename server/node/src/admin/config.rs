@@ -10,13 +10,14 @@ use nuthatch_proto::resp::ReplyWriter;
 
 use super::acl::edit;
 use super::cluster::{Change, settings};
-use super::{Call, Deferral, Flow, SYNTAX_ERROR, text};
+use super::{Call, SYNTAX_ERROR, text};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::control::settings::{cluster_announce, cluster_rules, member_options};
 use crate::cluster::metadata::announce::InvalidAnnounce;
 use crate::ops::append_log;
 use crate::ops::cluster_options;
 use crate::state::Node;
+use crate::state::deferral::Flow;
 use crate::sys::limits;
 use crate::telemetry::log;
 use crate::transport::credentials::AuthOptions;
@@ -55,7 +56,7 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let is_shared = call.session.client.forwarded.is_some() && call.node.shares_configuration();
     if call.node.in_cluster() && pairs.iter().any(|(name, _)| Config::common_name(name).is_some()) {
         if !(is_shared && call.session.executing) {
-            return Flow::Defer(Deferral::Cluster(Change::ConfigSet));
+            return super::defer_change(Change::ConfigSet, call.session);
         }
         match settings::changes(call.args) {
             Ok(_) => reply.ok(),
@@ -67,7 +68,7 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         && changes_requirepass(&call.node.config.settings(), &pairs)
         && call.node.users.is_agreed(DEFAULT_USER)
     {
-        return Flow::Defer(Deferral::Users(edit::Command::RequirePass));
+        return edit::defer(edit::Command::RequirePass, call.session);
     }
     let permission = call.node.config.settings().protected_configs;
     let protected = permission.is_given_to(call.session.client.addr.ip());

@@ -23,7 +23,8 @@ use nuthatch_proto::slot::Slot;
 use tokio::sync::oneshot;
 
 use super::cluster::Change;
-use super::{Call, Deferral, Flow, text, wrong_subcommand};
+use super::{Call, text, wrong_subcommand};
+use crate::state::deferral::{Flow, Rules};
 use crate::state::role::LOADING;
 
 /// Beyond this a sleep is a mistake.
@@ -86,7 +87,13 @@ pub(super) fn run(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let args = call.args;
     let name = args.at(1).to_ascii_lowercase();
     match (name.as_slice(), args.len()) {
-        (b"sleep", 3) => return Flow::Defer(Deferral::DebugSleep),
+        (b"sleep", 3) if call.session.executing => sleep_here(args, reply),
+        (b"sleep", 3) => {
+            return call.session.finish(Rules::Work, async |mut call| {
+                sleep(&call.node.engine, call.args, &mut call.reply).await;
+                Flow::Done
+            });
+        }
         (b"metadata", 2..=4) => return super::change(Change::DebugMetadata, &call, reply),
         (b"help", 2) => help(reply),
         (b"digest", 2) => dataset::digest(&call, reply),
@@ -159,7 +166,7 @@ fn length_of(args: Args<'_>) -> Duration {
 
 /// DEBUG SLEEP: everybody waits. What sleeps is a thread of its own, so that those who serve clients wait for their turn, and
 /// none holds one.
-pub(super) async fn sleep(engine: &Arc<Engine>, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+async fn sleep(engine: &Arc<Engine>, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     let (engine, length) = (Arc::clone(engine), length_of(args));
     let (ended, end) = oneshot::channel::<()>();
     let sleeper = Builder::new().name("sleep".to_owned()).spawn(move || {
@@ -177,7 +184,7 @@ pub(super) async fn sleep(engine: &Arc<Engine>, args: Args<'_>, reply: &mut Repl
 }
 
 /// DEBUG SLEEP within a transaction: everybody waits.
-pub(crate) fn sleep_here(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+fn sleep_here(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     thread::sleep(length_of(args));
     reply.ok();
 }

@@ -22,6 +22,7 @@ use tokio::time::sleep;
 use crate::clients::Client;
 use crate::ops::indexes;
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 use crate::state::session::Session;
 use crate::sys::freeing::Freeing;
 use crate::sys::mutation::is_broken;
@@ -75,12 +76,21 @@ pub(crate) fn drops_cluster_indexes(command: KeyspaceCommand, node: &Node, sessi
         && indexes::exist_in(node, &databases)
 }
 
+/// Has a flush answered once its indexes are dropped and its memory is free.
+pub(crate) fn defer(session: &Session) -> Flow {
+    session.finish(Rules::Write, async |mut call| {
+        let dropped = drop_cluster_indexes(call.node, call.session, call.args).await;
+        wait(&call.node.engine, &call.node.freeing).await;
+        match dropped {
+            Ok(()) => call.reply.ok(),
+            Err(error) => call.reply.error(&error),
+        }
+        Flow::Done
+    })
+}
+
 /// The error is the reply.
-pub(super) async fn drop_cluster_indexes(
-    node: &Node,
-    session: &Session,
-    args: Args<'_>,
-) -> Result<(), String> {
+async fn drop_cluster_indexes(node: &Node, session: &Session, args: Args<'_>) -> Result<(), String> {
     let is_all = args.at(0).eq_ignore_ascii_case(b"flushall");
     let command = if is_all { KeyspaceCommand::FlushAll } else { KeyspaceCommand::FlushDb };
     let Some(cluster) = node.cluster.as_ref().filter(|_| drops_cluster_indexes(command, node, session))
@@ -94,7 +104,7 @@ pub(super) async fn drop_cluster_indexes(
 }
 
 /// Waits until what waits now is free.
-pub(super) async fn wait(engine: &Engine, freeing: &Freeing) {
+async fn wait(engine: &Engine, freeing: &Freeing) {
     while is_held_by_snapshot(engine) {
         sleep(PAUSE).await;
     }

@@ -5,9 +5,10 @@ use nuthatch_lua::Library;
 use nuthatch_proto::glob::{self, Case};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::{Call, Deferral, Flow, NO_CLUSTER, SYNTAX_ERROR, text};
+use super::{Call, NO_CLUSTER, SYNTAX_ERROR, text};
 use crate::ops::libraries::{self, EditError};
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 
 /// The edit that a request asks for; or nothing, and the reply says why.
 fn parse(args: Args<'_>, reply: &mut ReplyWriter<'_>) -> Option<Edit> {
@@ -43,10 +44,13 @@ pub(super) fn edit(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         answer(&edit, Ok(()), reply);
         return Flow::Done;
     }
-    Flow::Defer(Deferral::Libraries)
+    call.session.finish(Rules::Work, async |mut call| {
+        edit_in_cluster(call.node, call.args, &mut call.reply).await;
+        Flow::Done
+    })
 }
 
-pub(super) async fn edit_in_cluster(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+async fn edit_in_cluster(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     let Some(cluster) = &node.cluster else { return reply.error(NO_CLUSTER) };
     if let Some(edit) = parse(args, reply) {
         answer(&edit, libraries::propose(node, cluster, &edit, Conflicts::AllowRepeat).await, reply);

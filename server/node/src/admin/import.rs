@@ -9,10 +9,19 @@ use super::{NO_CLUSTER, SYNTAX_ERROR, text};
 use crate::cluster::control::MetadataHandle;
 use crate::ops::import::{begin, stop};
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 use crate::state::role::Primary;
+use crate::state::session::Session;
+
+pub(super) fn begin_task(session: &Session) -> Flow {
+    session.finish(Rules::Work, async |mut call| {
+        import(call.node, call.args, &mut call.reply).await;
+        Flow::Done
+    })
+}
 
 /// `CLUSTER IMPORT FROM host port` and `CLUSTER IMPORT STOP`, or `REPLICAOF host port` and `REPLICAOF NO ONE`: answered when it is so.
-pub(crate) async fn import(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+async fn import(node: &Node, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     let is = |at, word: &str| args.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()));
     let Some(cluster) = &node.cluster else { return reply.error(NO_CLUSTER) };
     let done = match (is(0, "CLUSTER"), args.len()) {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::client_filter::Filter;
-use super::{Call, Flow, queries};
+use super::{Call, queries};
 use crate::clients::Client;
 use crate::clients::channel_state::ChannelState;
+use crate::state::deferral::Flow;
 use crate::state::proxy::ClientRequest;
 
 pub(super) fn kill(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {

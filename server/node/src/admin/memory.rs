@@ -9,9 +9,10 @@ use nuthatch_engine::DatabaseStats;
 use nuthatch_proto::resp::ReplyWriter;
 use tokio::time::{sleep, timeout};
 
+use super::Call;
 use super::info::system;
-use super::{Call, Deferral, Flow};
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 use crate::sys::freeing::Freeing;
 use crate::sys::memory::{self, BUDGET};
 
@@ -119,12 +120,19 @@ pub(super) fn stats(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 /// How long MEMORY PURGE waits for its cycle, which takes longer than clients wait if there is much data.
 const PURGE_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) fn purge(freeing: &Freeing) -> Flow {
-    freeing.purge();
-    Flow::Defer(Deferral::Purge)
+pub(super) fn purge(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
+    call.node.freeing.purge();
+    if call.session.executing {
+        reply.ok();
+        return Flow::Done;
+    }
+    call.session.finish(Rules::Untimed, async |mut call| {
+        purged(&call.node.freeing, &mut call.reply).await;
+        Flow::Done
+    })
 }
 
-pub(super) async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
+async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
     let is_done = freeing.control.defrag.purged();
     let done = async {
         while !is_done() {

@@ -37,7 +37,7 @@ fn concern(spec: &CommandSpec, args: Args<'_>, scripts: &Scripts) -> Concern {
 }
 
 /// Waits until the command is not held back any more.
-pub(super) async fn wait(pause: &Pause, scripts: &Scripts, session: &Session, args: Args<'_>) {
+pub(crate) async fn wait(pause: &Pause, scripts: &Scripts, session: &Session, args: Args<'_>) {
     // The subcommand, if it is one: that is what was held back.
     let spec = resolve(args.get(0).and_then(lookup), args).ok();
     let _counted = Waiting::new(pause, &session.client);

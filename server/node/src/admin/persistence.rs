@@ -11,11 +11,12 @@ use nuthatch_engine::libraries::Libraries;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::task::{spawn_blocking, spawn_local};
 
-use super::{Call, Deferral, Flow, SYNTAX_ERROR};
+use super::{Call, SYNTAX_ERROR};
 use crate::ops::append_log;
 use crate::ops::save::{self, Purpose};
 use crate::ops::shutdown::{self, Wish};
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 use crate::storage::load;
 use crate::sys::clock;
 
@@ -23,14 +24,17 @@ const BUSY: &str = "ERR Background save already in progress";
 
 pub(super) fn save(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     if call.node.persistence.claim() {
-        return Flow::Defer(Deferral::Save);
+        return call.session.finish(Rules::Save, async |mut call| {
+            saved(call.node, &mut call.reply).await;
+            Flow::Done
+        });
     }
     reply.error(BUSY);
     Flow::Done
 }
 
 /// Writes the file; the right to do so is claimed.
-pub(super) async fn saved(node: &Arc<Node>, reply: &mut ReplyWriter<'_>) {
+async fn saved(node: &Arc<Node>, reply: &mut ReplyWriter<'_>) {
     let saver = Arc::clone(node);
     match spawn_blocking(move || save::save(&saver, Purpose::Command)).await {
         Ok(Ok(())) => reply.ok(),
@@ -94,7 +98,12 @@ pub(super) fn reload(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         Some((save, _)) if save && !call.session.executing && !call.node.persistence.claim() => {
             reply.error(BUSY)
         }
-        Some((save, flush)) => return Flow::Defer(Deferral::Reload { save, flush }),
+        Some((save, flush)) => {
+            return call.session.finish(Rules::Save, async move |mut call| {
+                reloaded(call.node, save, flush, &mut call.reply).await;
+                Flow::Done
+            });
+        }
     }
     Flow::Done
 }
@@ -114,7 +123,7 @@ fn parse_reload(args: Args<'_>) -> Option<(bool, bool)> {
 }
 
 /// Saves if that is wanted, for which the right is claimed, and loads what was saved.
-pub(super) async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &mut ReplyWriter<'_>) {
+async fn reloaded(node: &Arc<Node>, save: bool, flush: bool, reply: &mut ReplyWriter<'_>) {
     let node = Arc::clone(node);
     let work = move || {
         if save && save::save(&node, Purpose::Command).is_err() {

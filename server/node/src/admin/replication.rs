@@ -9,11 +9,12 @@ use nuthatch_cluster::replication::Role;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
-use super::{Call, Deferral, Flow, NOT_INTEGER, SYNTAX_ERROR, failover, text};
+use super::{Call, NOT_INTEGER, SYNTAX_ERROR, failover, text};
 use crate::cluster::control::MetadataHandle;
 use crate::effects::feed::Follower;
 use crate::effects::feed::time;
 use crate::ops::import;
+use crate::state::deferral::{Deferral, Flow, Link, Rules};
 use crate::state::role::{Phase, Primary};
 use crate::sys::memory::BUDGET;
 
@@ -30,7 +31,7 @@ pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     }
     if call.args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"standby")) {
         if call.node.in_cluster() {
-            return Flow::Defer(Deferral::Standby);
+            return call.session.defer(Deferral::TakeOver(Link::Standby));
         }
         reply.error(super::NO_CLUSTER);
         return Flow::Done;
@@ -41,7 +42,7 @@ pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     }
     if failover::is_promotion(call.args) {
         let promoted = failover::promote(call.node, call.args.at(1)).inspect_err(|error| reply.error(error));
-        return promoted.map_or(Flow::Done, |()| Flow::Defer(Deferral::Follow));
+        return promoted.map_or(Flow::Done, |()| call.session.defer(Deferral::TakeOver(Link::Follower)));
     }
     if call.node.has_incomplete_slots() {
         // A backup would pass for complete.
@@ -56,7 +57,7 @@ pub(super) fn sync(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
         return Flow::Done;
     }
-    Flow::Defer(Deferral::Follow)
+    call.session.defer(Deferral::TakeOver(Link::Follower))
 }
 
 pub(super) fn replconf(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -207,7 +208,7 @@ fn role_in_shard(call: &Call<'_>, cluster: &MetadataHandle, reply: &mut ReplyWri
 pub(super) fn replicaof(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let (host, port) = (call.args.at(1), call.args.at(2));
     if call.node.in_cluster() {
-        return Flow::Defer(Deferral::Import);
+        return super::import::begin_task(call.session);
     }
     if call.node.failover.is_running() {
         reply.error("ERR REPLICAOF not allowed while failing over.");
@@ -232,7 +233,11 @@ fn stand_alone(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         reply.ok();
         return Flow::Done;
     }
-    Flow::Defer(Deferral::Promotion)
+    call.session.finish(Rules::Work, async |mut call| {
+        call.node.role.settled().await;
+        call.reply.ok();
+        Flow::Done
+    })
 }
 
 /// Has the node follow that server.

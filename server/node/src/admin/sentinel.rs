@@ -13,11 +13,12 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use self::commands::Subcommand;
 pub(crate) use self::commands::{is_for_discovery, resolve, waives_login};
-use super::{Call, Deferral, Flow, NO_CLUSTER, audit};
+use super::{Call, NO_CLUSTER, audit};
 use crate::clients::ListenerKind;
 use crate::cluster::control::MetadataHandle;
 use crate::ops::sentinel::{describe, describe_in_any_role, master_name};
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 use crate::state::session::Session;
 
 /// Keeps a client without a login from filling the node's memory.
@@ -127,7 +128,12 @@ fn sentinel(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<Flow, Vec<u8
         {
             return Err("ERR Unknown failover option specified".into());
         }
-        Subcommand::Failover => return Ok(Flow::Defer(Deferral::SentinelFailover)),
+        Subcommand::Failover => {
+            return Ok(call.session.finish(Rules::Work, async |mut call| {
+                failover(call.node, call.session, call.args, &mut call.reply).await;
+                Flow::Done
+            }));
+        }
     }
     Ok(Flow::Done)
 }
@@ -147,7 +153,7 @@ fn check_quorum(cluster: &MetadataHandle, reply: &mut ReplyWriter<'_>) {
 }
 
 /// SENTINEL FAILOVER. It is answered once the new primary is committed.
-pub(super) async fn failover(node: &Node, session: &Session, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+async fn failover(node: &Node, session: &Session, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     let begin = reply.mark();
     match promote(node).await {
         Ok(()) => reply.ok(),

@@ -10,9 +10,10 @@ use nuthatch_proto::internal::command_table::MODULES;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::{Call, Deferral, Flow, NOT_INTEGER, SYNTAX_ERROR};
+use super::{Call, NOT_INTEGER, SYNTAX_ERROR};
 use crate::ops::shutdown::{self, Abort, Wish};
 use crate::state::Node;
+use crate::state::deferral::{Flow, Rules};
 use crate::sys::clock;
 
 pub(super) fn monitor(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -89,7 +90,9 @@ pub(super) fn shutdown(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     }
     tracing::warn!("User requested shutdown...");
     if shutdown::takes_time(call.node, wish) {
-        return Flow::Defer(Deferral::ShutDown(wish));
+        return call.session.finish(Rules::Work, async move |mut call| {
+            super::persistence::shut_down(call.node, wish, &mut call.reply).await
+        });
     }
     call.node.stop();
     // As in Redis, the client sees the connection end, not a reply.

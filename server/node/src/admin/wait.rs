@@ -19,12 +19,13 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_storage::Ticket;
 use tokio::time::{Instant, sleep};
 
-use super::{Call, Deferral, Flow};
+use super::Call;
 use crate::clients::Client;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::waiting::Waiting;
 use crate::state::Node;
 use crate::state::blocked::{DEMOTED, UNBLOCKED};
+use crate::state::deferral::{Flow, Rules};
 use crate::state::session::Session;
 use crate::sys::clock;
 
@@ -164,8 +165,11 @@ pub(super) fn begin(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         Err(error) => reply.error(error),
         Ok((replicas, _)) => {
             let ready = ready(call.node, &call.session.client);
-            if i64::try_from(ready).is_ok_and(|ready| ready < replicas) {
-                return Flow::Defer(Deferral::Wait);
+            // In a transaction, WAIT says how many replicas there are now.
+            if i64::try_from(ready).is_ok_and(|ready| ready < replicas) && !call.session.executing {
+                return call.session.finish(Rules::Idle, async |mut call| {
+                    wait(call.node, call.waiting, call.session, call.args, &mut call.reply).await
+                });
             }
             reply.count(ready);
         }
@@ -228,7 +232,7 @@ async fn wait_until(
     }
 }
 
-pub(super) async fn wait(
+async fn wait(
     node: &Node,
     waiting: &Waiting,
     session: &Session,
@@ -263,22 +267,22 @@ pub(super) fn begin_aof(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         Err(error) => reply.error(error),
         Ok((true, ..)) if !call.node.effects.disk.is_append_only() => reply.error(AOF_IS_OFF),
         Ok((false, 0, _)) => synced_now(call.node, &call.session.client, reply),
-        Ok(_) => return Flow::Defer(Deferral::WaitAof),
+        Ok(_) if call.session.executing => synced_now(call.node, &call.session.client, reply),
+        Ok(_) => {
+            return call.session.finish(Rules::Idle, async |mut call| {
+                wait_aof(call.node, call.session, call.args, &mut call.reply).await
+            });
+        }
     }
     Flow::Done
 }
 
 /// WAITAOF's reply without waiting.
-pub(crate) fn synced_now(node: &Node, client: &Client, reply: &mut ReplyWriter<'_>) {
+fn synced_now(node: &Node, client: &Client, reply: &mut ReplyWriter<'_>) {
     Point::of(node, client, None).reply_synced(node, reply);
 }
 
-pub(super) async fn wait_aof(
-    node: &Node,
-    session: &Session,
-    args: Args<'_>,
-    reply: &mut ReplyWriter<'_>,
-) -> Flow {
+async fn wait_aof(node: &Node, session: &Session, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let client = &*session.client;
     match parse_aof(args, clock::now()) {
         Err(error) => reply.error(error),

@@ -98,13 +98,6 @@ impl Client {
         }
     }
 
-    /// The request keeps so many bytes between two of its steps.
-    pub(crate) fn hold(&self, bytes: usize) {
-        if bytes >= RESERVED_FROM && BUDGET.process_limit().is_some() {
-            self.request(|request| request.reservation.hold(bytes as u64));
-        }
-    }
-
     /// Notes the size of forwarded replies. Returns the largest since [`Self::settle`].
     pub(crate) fn note_received(&self, bytes: usize) -> usize {
         self.request(|request| {

@@ -16,14 +16,14 @@ use nuthatch_proto::internal::command_table::{
 };
 use nuthatch_proto::resp::Args;
 
-use super::command::{Command, SUSPENDED, first_slot};
+use super::command::{Command, first_slot};
 use super::env::Env;
 use super::thread::Thread;
 use super::window::{Request, Window};
-use crate::admin::Flow;
 use crate::admin::resolve::resolve;
 use crate::clients::Client;
 use crate::clients::monitors::{Occasion, Sender};
+use crate::state::deferral::{Deferral, Flow};
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::telemetry::counters;
@@ -112,8 +112,7 @@ impl Account<'_> {
     #[inline]
     pub(super) fn finish(&mut self, Command { spec, args, .. }: Command<'_>, flow: Flow, reply: &[u8]) {
         self.session.last_command = counters::place(spec);
-        let waits = matches!(flow, Flow::Defer(_));
-        if waits && (flow.is_retry() || (flow == SUSPENDED && matches!(spec.handler, Handler::Script(_)))) {
+        if flow == Flow::Retry || (flow == Flow::Suspended && matches!(spec.handler, Handler::Script(_))) {
             // It has not run, or is counted when it ends.
             return;
         }
@@ -122,7 +121,7 @@ impl Account<'_> {
         if self.tally.counted {
             self.show(spec, args, Sender::Client);
         }
-        if waits && flow.is_timed_later() {
+        if flow == Flow::Pending && self.session.wait.has_deferral(Deferral::is_timed_later) {
             self.tally.counted = false;
         }
     }
@@ -204,7 +203,7 @@ impl Account<'_> {
 }
 
 /// Nanoseconds since then.
-pub(super) fn since(started: Duration) -> u64 {
+pub(crate) fn since(started: Duration) -> u64 {
     u64::try_from(clock::since_epoch().saturating_sub(started).as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -3,7 +3,7 @@
 //! Its keys do not matter here, except that a redirection takes precedence over most refusals. EXEC counts as the commands
 //! that it would run. A batch asks once whether anything but a limit can apply ([`is_open`]).
 
-pub(super) mod freshness;
+pub(crate) mod freshness;
 pub(super) mod memory;
 mod single;
 mod standby;
@@ -25,10 +25,11 @@ use super::status::{has_anothers_data, has_part, is_cut_off};
 use super::thread::EngineSide;
 use super::{eviction, route};
 use crate::admin::client::command_name;
-use crate::admin::{Deferral, Flow, pause, pubsub, sentinel};
+use crate::admin::{pause, pubsub, sentinel};
 use crate::clients::pause::Concern;
 use crate::cluster::shard::reign::Threshold;
 use crate::state::Node;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::role::{LOADING, Primary, READ_ONLY};
 use crate::state::session::Session;
 use crate::sys::headroom;
@@ -87,7 +88,7 @@ fn from_client(
         .or_else(|refusal| refuse_here(env, session, command, refusal))?
     {
         session.last_command = counters::place(spec);
-        return Ok(Some(Flow::Defer(Deferral::Memory)));
+        return Ok(Some(session.retry(Condition::Memory)));
     }
     if node.effects.is_closed() {
         // The data has a half of what a script does.
@@ -110,13 +111,13 @@ fn from_client(
         // A large request has waited before it was read, and a deferral would copy it.
         if args.bytes() < headroom::LARGE && memory::must_wait(env, session, side, command) {
             session.last_command = counters::place(spec);
-            return Ok(Some(Flow::Defer(Deferral::Memory)));
+            return Ok(Some(session.retry(Condition::Memory)));
         }
         check_limits(env, session, side, command)?;
     }
     if is_throttled(env) && !session.wait.has_waited_for_replicas && may_write(node, session, command) {
         session.last_command = counters::place(spec);
-        return Ok(Some(Flow::Defer(Deferral::Replicas)));
+        return Ok(Some(session.retry(Condition::Replicas)));
     }
     if env.is_open {
         return Ok(None);
@@ -143,7 +144,7 @@ fn from_client(
     // If the failover has just ended, the command starts over, so that the new role is checked.
     if is_held || (skips_role && !node.pause.is_switching(env.now)) {
         session.last_command = counters::place(spec);
-        return Ok(Some(Flow::Defer(Deferral::Paused)));
+        return Ok(Some(session.retry(Condition::Unpaused)));
     }
     if session.reads.any() { freshness::check(env, session, command) } else { Ok(None) }
 }

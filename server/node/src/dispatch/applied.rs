@@ -24,9 +24,10 @@ use super::reply;
 use super::resolve::unalias;
 use super::window::{Filled, Request, Window};
 use crate::admin::resolve::resolve;
-use crate::admin::{Deferral, Flow, text};
+use crate::admin::text;
 use crate::ops::indexes;
 use crate::ops::libraries::{self, EditError};
+use crate::state::deferral::{Deferral, Flow};
 use crate::sys::headroom;
 use crate::telemetry::totals::Total;
 
@@ -193,13 +194,14 @@ impl Batch<'_> {
             let flow = self
                 .run_command(Command { spec, args, slot }, Origin::Primary, &mut reply)
                 .map_err(|refusal| unapplied(Some(spec), args, &Vec::from(refusal)))?;
-            if !flow.is_retry() {
+            let deferral = self.session.wait.take_deferral();
+            if flow != Flow::Retry {
                 break flow;
             }
             // It has not run: somebody else has everybody stand still first, this thread too.
             replies.clear();
             self.env.guard = None;
-            if flow != Flow::Defer(Deferral::Paused) {
+            if !deferral.as_ref().is_some_and(Deferral::awaits_end_of_pause) {
                 std::thread::sleep(SCRIPT_POLL);
             }
             self.env.guard = Some(self.env.thread.seat.turn());

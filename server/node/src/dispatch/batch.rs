@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use nuthatch_engine::internal::OnBusy;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
-use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Handler};
+use nuthatch_proto::internal::item::Header;
+use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::account::{Account, Tally};
 use super::env::Env;
@@ -15,10 +16,11 @@ use super::status::Status;
 use super::thread::{EngineSide, Thread};
 use super::wait::wait_for_turn;
 use super::{receipt, reject};
-use crate::admin::{Flow, shared};
+use crate::admin::shared;
 use crate::clients::pushes;
 use crate::cluster::control::MetadataHandle;
 use crate::ops::indexes;
+use crate::state::deferral::{Deferral, Flow};
 use crate::state::session::{Replies, Session};
 use crate::sys::{clock, headroom};
 
@@ -169,8 +171,16 @@ impl<'a> Batch<'a> {
         &mut self,
         refusal: Refusal,
         spec: Option<&CommandSpec>,
+        args: Args<'_>,
         replies: &mut Vec<u8>,
     ) -> Flow {
+        let writes_item = spec.is_some_and(|spec| spec.handler == Handler::Data(DataCommand::McWrite));
+        if writes_item && refusal.is_for_memory() && self.session.multi.queue.is_none() {
+            // `MC.UPDATE` still counts the request, and deletes what a `set` was meant to replace.
+            let header = args.at(3).get(..Header::LEN).unwrap_or_default();
+            let update = [b"MC.UPDATE", args.at(1), args.at(2), header].into_iter().collect();
+            return self.session.defer(Deferral::Rewrite(update));
+        }
         let mut reply = ReplyWriter::new(replies, self.session.protocol());
         reject::answer(self.env.thread, self.session, &self.engine.settings, refusal, spec, &mut reply)
     }

@@ -17,9 +17,9 @@ use super::batch::Batch;
 use super::command::Command;
 use super::route::{self, Unserved};
 use super::{execute, receipt};
-use crate::admin::{Deferral, Flow};
 use crate::clients::admit_registrations;
 use crate::state::blocked::{Blocked, Letterbox};
+use crate::state::deferral::{Deferral, Flow, Link};
 use crate::state::session::wait::Progress;
 use crate::sys::clock;
 
@@ -76,6 +76,6 @@ pub(super) fn run(
         if rank.is_some() && batch.env.thread.node.annotates(&session.client) {
             session.client.push_with(|out, _| Annotation::Resumed.encode(out));
         }
-        Ok(Flow::Defer(Deferral::Element))
+        Ok(session.defer(Deferral::TakeOver(Link::Blocked)))
     })
 }

@@ -7,11 +7,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
 use super::runner::{Isolation, Rules, Runner};
-use crate::admin::{Deferral, Flow};
 use crate::clients::monitors::Sender;
-
-/// The flow of a command whose script is suspended.
-pub(super) const SUSPENDED: Flow = Flow::Defer(Deferral::Script);
 
 /// A resolved request.
 #[derive(Clone, Copy)]

@@ -19,10 +19,11 @@ use super::refusal::Refusal;
 use super::route::{self, Unserved};
 use super::search::{self, Mode};
 use super::thread::{EngineSide, Thread};
-use crate::admin::{self, Call, Deferral, Flow, flush};
+use crate::admin::{self, Call, flush};
 use crate::clients::monitors::Sender;
 use crate::ops::indexes;
 use crate::state::Node;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
 use crate::state::session::wait::Progress;
 use crate::sys::headroom;
@@ -270,8 +271,11 @@ pub(super) fn nested(
         }
         Handler::Node(command) => match on_node(&batch.env, batch.session, command, args, reply) {
             Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
-            flow @ Flow::Defer(_) => {
-                answer_at_once(&batch.env.thread.node, batch.session, flow, args, begin, reply)
+            // Other clients wait for this request, so it must not wait itself.
+            Flow::Retry | Flow::Pending | Flow::Suspended => {
+                batch.session.wait.take_deferral();
+                reply.rewind(begin);
+                reply.error(&Refusal::NotInTransaction.to_string());
             }
             flow @ (Flow::Done | Flow::Close) => return flow,
         },
@@ -350,12 +354,12 @@ fn on_databases(
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
         if let Err(conflict) = engine.report(env.on_busy, || run(side, reply)) {
             reply.rewind(begin);
-            return Flow::Defer(Deferral::Conflict(conflict));
+            return session.retry(conflict);
         }
         // Slots may have been shut while it went through them.
         if !spec.flags.contains(Flags::WRITE) && thread.node.pause.has_it_miss_slots(now) {
             reply.rewind(begin);
-            return Flow::Defer(Deferral::Paused);
+            return session.retry(Condition::Unpaused);
         }
         if engine.dirty_reads() == dirty_reads {
             return Flow::Done;
@@ -366,7 +370,7 @@ fn on_databases(
     let at_one_moment = || {
         // Slots may have been shut since it was last asked: what they hold is with their new owner.
         if thread.node.pause.has_it_miss_slots(now) {
-            return Flow::Defer(Deferral::Paused);
+            return session.retry(Condition::Unpaused);
         }
         run(side, reply);
         Flow::Done
@@ -376,7 +380,7 @@ fn on_databases(
         false => engine.alone_to_read(&thread.seat, at_one_moment),
     };
     // Otherwise somebody else is about to have everybody stand still, and may wait for this batch to end.
-    flow.unwrap_or(Flow::Defer(Deferral::Conflict(Conflict::SUSPENDED)))
+    flow.unwrap_or_else(|| session.retry(Conflict::SUSPENDED))
 }
 
 /// A standalone node's flush drops the search indexes in the same moment.
@@ -422,7 +426,7 @@ fn after_keyspace(
         return Flow::Done;
     }
     reply.rewind(begin);
-    Flow::Defer(Deferral::Flush)
+    flush::defer(session)
 }
 
 /// Whether the command only passes over keys whose time has come: while there is a pause, data stays as it is, and a
@@ -430,31 +434,4 @@ fn after_keyspace(
 #[inline]
 fn keeps_expired(env: &Env<'_>, spec: &CommandSpec) -> bool {
     (env.status.limited || env.thread.node.pause.is_on(env.now)) && !spec.flags.contains(Flags::WRITE)
-}
-
-/// Answers a command that would wait if it ran alone.
-#[cold]
-fn answer_at_once(
-    node: &Node,
-    session: &Session,
-    flow: Flow,
-    args: Args<'_>,
-    begin: Mark,
-    reply: &mut ReplyWriter<'_>,
-) {
-    if flow == Flow::Defer(Deferral::DebugSleep) {
-        // All stand still for this transaction: a sleep within it is one of the whole server, as in Redis.
-        admin::debug::sleep_here(args, reply);
-    } else if flow == Flow::Defer(Deferral::Purge) {
-        reply.ok();
-    } else if flow == Flow::Defer(Deferral::Wait) {
-        // In a transaction WAIT says how many replicas there are now.
-        reply.count(admin::wait::ready(node, &session.client));
-    } else if flow == Flow::Defer(Deferral::WaitAof) {
-        admin::wait::synced_now(node, &session.client, reply);
-    } else {
-        // Nothing waits while the others do.
-        reply.rewind(begin);
-        reply.error(&Refusal::NotInTransaction.to_string());
-    }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`target`] says where a command goes. [`owner`] is the other side: what differs for a forwarded client where its commands run.
 
-pub(super) mod outcome;
+pub(crate) mod outcome;
 pub(crate) mod owner;
 mod shared;
 pub(super) mod split;
@@ -27,8 +27,8 @@ use self::target::{Target, is_idempotent, is_recoverable, target, writes};
 use super::command::{Command, first_slot};
 use super::env::Env;
 use super::refusal::{Refusal, busy_error};
-use crate::admin::{Deferral, Flow};
 use crate::state::Node;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::proxy::{Kind, Proxy, Request, Round};
 use crate::state::queue::{Queue, Queued};
 use crate::state::session::{Replies, Session};
@@ -130,7 +130,7 @@ pub(super) fn add(
     let copies =
         2 * (command.args.bytes() + 16 * command.args.len() + session.multi.queued_bytes() + repeated);
     if !super::eviction::obtain(env, session, copies)? {
-        return Ok(Some(Flow::Defer(Deferral::Memory)));
+        return Ok(Some(session.retry(Condition::Memory)));
     }
     let queue = session.multi.queue.take();
     if queue.is_some() {

@@ -1,97 +1,142 @@
-//! Runs a client's KEYS command in steps. Between two it is deferred, and then passes all phases again.
+//! Runs a client's KEYS command in [steps](crate::state::stepper).
 
-use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_budget::{RESERVED_FROM, Share};
+use nuthatch_engine::internal::{KeysProgress, OnBusy};
 use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 
 use super::batch::Batch;
 use super::thread::REPLIES_MAX;
-use crate::admin::{Deferral, Flow};
+use crate::state::deferral::{Condition, Flow};
 use crate::state::keys::Keys;
-use crate::state::memory_wait::Demand;
 use crate::state::session::wait::Progress;
+use crate::state::stepper::{Need, Stepper};
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
 const SLICE: Duration = Duration::from_micros(500);
-const LONG: usize = 64 * 1024;
+const FIRST_CAPACITY: usize = 4096;
+
+/// In the thread's queue of scans, all KEYS commands count as alike.
+const SHAPE: u64 = 0;
+
+/// Why a step has not answered the command.
+enum Stop {
+    Wait(Condition),
+    NoMemory,
+}
 
 pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWriter<'_>) -> Flow {
-    let node = &*batch.env.thread.node;
     let began = clock::monotonic();
     let mut keys = match batch.session.wait.progress.take() {
         Some(Progress::Keys(keys)) => keys,
-        _ => Box::default(),
+        _ => Box::new(Keys {
+            stepper: Stepper::new(),
+            progress: KeysProgress::default(),
+            reply: Vec::new(),
+            capacity: FIRST_CAPACITY,
+            spent: Duration::ZERO,
+        }),
     };
-    let demand = batch.session.wait.memory.demand();
-    // A thread builds one long reply at a time, because a full cache evicts keys for each.
-    if keys.permit.is_none() && (keys.reply.len() >= LONG || matches!(demand, Demand::Granted(_))) {
-        if Arc::strong_count(&batch.env.thread.long_keys) > 1 {
-            batch.session.wait.progress = Some(Progress::Keys(keys));
-            return Flow::Defer(Deferral::OtherKeys);
-        }
-        keys.permit = Some(Arc::clone(&batch.env.thread.long_keys));
+    let (progress_before, len_before) = (keys.progress, keys.reply.len());
+    let mut outcome = Ok(true);
+    while matches!(outcome, Ok(true)) && began.elapsed() < SLICE {
+        outcome = reserve(batch, &mut keys).and_then(|()| advance(batch, &mut keys, pattern, reply));
     }
-    reserve(&mut keys, demand);
-    let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
-    cx.set_on_busy(OnBusy::Defer);
-    let mut matches = reply.with_buffer(&mut keys.reply);
-    let progress_before = keys.progress;
-    let reply_before = matches.mark();
-    let mut deferral = loop {
-        match keys.progress.step(&node.engine, &cx, batch.session.db, pattern, &mut matches) {
-            Ok(true) if began.elapsed() < SLICE => {}
-            Ok(true) => break Some(Deferral::Step),
-            Ok(false) => break None,
-            Err(conflict) => break Some(Deferral::Conflict(conflict)),
-        }
-    };
     // A handover may have shut slots meanwhile. The step is repeated when their owner is known.
-    if node.pause.has_it_miss_slots(batch.env.now) {
+    if batch.env.thread.node.pause.has_it_miss_slots(batch.env.now) {
         keys.progress = progress_before;
-        matches.rewind(reply_before);
-        deferral = Some(Deferral::Paused);
+        keys.reply.truncate(len_before);
+        outcome = Err(Stop::Wait(Condition::Unpaused));
     }
-    let Some(deferral) = deferral else {
-        let mark = reply.deferred_array();
-        reply.append(&mut matches);
-        reply.finish_array(mark, keys.progress.found);
-        if reply.is_cut() {
-            // It may restart after a wait for memory, and keeps its permit for that.
-            let restart =
-                keys.permit.map(|permit| Box::new(Keys { permit: Some(permit), ..Keys::default() }));
-            batch.session.wait.progress = restart.map(Progress::Keys);
+    let condition = match outcome {
+        Ok(true) => Condition::Step,
+        Err(Stop::Wait(condition)) => condition,
+        Ok(false) => return answer(batch, &mut keys, reply),
+        Err(Stop::NoMemory) => {
+            reply.error(REPLY_TOO_LARGE);
             return Flow::Done;
         }
-        if keys.permit.is_some() {
-            node.released.notify_waiters();
-        }
-        if reply.written() > REPLIES_MAX {
-            // The client's account takes over before the exemption ends.
-            batch.session.client.set_pending_output(reply.written());
-        }
-        // The client's next write may depend on any write that it has seen.
-        node.effects.log_all_writes();
-        // The slow log gets the time of all steps.
-        batch.tally.started = batch.tally.started.saturating_sub(keys.spent);
-        return Flow::Done;
     };
     keys.spent += began.elapsed();
-    keys.exempt.resize(keys.reply.capacity());
-    headroom::end_request();
-    batch.session.client.hold(keys.reply.capacity());
     batch.session.wait.progress = Some(Progress::Keys(keys));
-    Flow::Defer(deferral)
+    batch.session.retry(condition)
 }
 
-/// Takes at once the memory that the command has waited for, because writers would refill it between two steps.
-fn reserve(keys: &mut Keys, demand: Demand) {
-    if let Demand::Granted(bytes) = demand
-        && keys.reply.capacity() == 0
-        && headroom::can_allocate_working(bytes)
-    {
-        // After a failure, the buffer asks again as it grows.
-        let _ = keys.reply.try_reserve_exact(bytes);
+/// Gives the reply the capacity that it needs.
+fn reserve(batch: &Batch<'_>, keys: &mut Keys) -> Result<(), Stop> {
+    let Keys { stepper, reply, capacity, .. } = keys;
+    let growth = capacity.saturating_sub(reply.capacity());
+    // Long replies take turns, because a full cache evicts keys for each.
+    if *capacity > RESERVED_FROM && !stepper.has_permit(&batch.env.thread.scans, || SHAPE) {
+        stepper.need = Need::Permit;
+        return Err(Stop::Wait(Condition::Step));
     }
+    if growth == 0 {
+        return Ok(());
+    }
+    let client = &batch.session.client;
+    let is_granted = if stepper.failure.is_some() {
+        Poll::Ready(false)
+    } else if reply.len() <= BUDGET.share(Share::Read) {
+        stepper.memory.poll_reserve(client, Waker::noop(), *capacity)
+    } else {
+        Poll::Ready(headroom::can_allocate(growth))
+    };
+    if is_granted.is_pending() {
+        stepper.need = Need::Memory(*capacity);
+        return Err(Stop::Wait(Condition::Step));
+    }
+    if is_granted == Poll::Ready(false) || !headroom::can_take(growth) {
+        return Err(Stop::NoMemory);
+    }
+    stepper.memory.hold(client, *capacity);
+    reply.try_reserve_exact(*capacity - reply.len()).map_err(|_| Stop::NoMemory)
+}
+
+/// Adds the next few matches, or takes them back if they need more capacity. Returns whether the command goes on.
+fn advance(
+    batch: &mut Batch<'_>,
+    keys: &mut Keys,
+    pattern: &[u8],
+    reply: &ReplyWriter<'_>,
+) -> Result<bool, Stop> {
+    let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
+    cx.set_on_busy(OnBusy::Defer);
+    let mut matches = reply.with_buffer(&mut keys.reply).metered(|_| false);
+    let (progress_before, reply_before) = (keys.progress, matches.mark());
+    let has_more = keys
+        .progress
+        .step(&batch.env.thread.node.engine, &cx, batch.session.db, pattern, &mut matches)
+        .map_err(|conflict| Stop::Wait(conflict.into()))?;
+    if matches.written() > reply.remaining() {
+        return Ok(false);
+    }
+    if matches.is_cut() {
+        keys.progress = progress_before;
+        matches.rewind(reply_before);
+        keys.capacity += keys.capacity.min(headroom::LARGE).max(keys.capacity / 4);
+        return Ok(true);
+    }
+    Ok(has_more)
+}
+
+fn answer(batch: &mut Batch<'_>, keys: &mut Keys, reply: &mut ReplyWriter<'_>) -> Flow {
+    let mark = reply.deferred_array();
+    let mut matches = reply.with_buffer(&mut keys.reply);
+    reply.append(&mut matches);
+    reply.finish_array(mark, keys.progress.found);
+    keys.stepper.note_answered();
+    if !reply.is_cut() && reply.written() > REPLIES_MAX {
+        // The client's account takes over before the exemption ends.
+        batch.session.client.set_pending_output(reply.written());
+    }
+    // The client's next write may depend on any write that it has seen.
+    batch.env.thread.node.effects.log_all_writes();
+    // The slow log gets the time of all steps.
+    batch.tally.started = batch.tally.started.saturating_sub(keys.spent);
+    Flow::Done
 }

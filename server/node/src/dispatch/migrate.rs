@@ -17,7 +17,8 @@ use tokio::time::timeout;
 
 use super::thread::Thread;
 use super::wait::wait_for_scripts;
-use crate::admin::{Deferral, NOT_INTEGER, SYNTAX_ERROR, text};
+use crate::admin::{NOT_INTEGER, SYNTAX_ERROR, text};
+use crate::state::deferral::Blocker;
 use crate::state::session::Session;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
@@ -174,7 +175,7 @@ impl Target {
 }
 
 /// Runs the command.
-pub(super) async fn migrate(thread: &Thread, session: &Session, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
+pub(crate) async fn migrate(thread: &Thread, session: &Session, args: Args<'_>, reply: &mut ReplyWriter<'_>) {
     match run(thread, session, args).await {
         Ok(true) => reply.ok(),
         Ok(false) => reply.simple("NOKEY"),
@@ -262,7 +263,7 @@ async fn pack_when_free<'a>(
     loop {
         match pack(thread, session, key) {
             Err(Failure::Reserved(conflict))
-                if wait_for_scripts(thread, Deferral::Conflict(conflict)).await => {}
+                if wait_for_scripts(thread, Blocker::Conflict(conflict)).await => {}
             packed => return packed,
         }
     }

@@ -9,23 +9,22 @@ use std::ops::ControlFlow;
 use nuthatch_cluster::forwarding::control;
 use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
-use nuthatch_proto::internal::item::Header;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 
 use super::account::{self, Span};
 use super::admit::memory::RESERVES_FROM;
 use super::batch::Batch;
-use super::command::{Command, Origin, SUSPENDED};
+use super::command::{Command, Origin};
 use super::deferred::Deferred;
 use super::forward::{self, owner};
 use super::refusal::Refusal;
 use super::thread::{REPLIES_MAX, Thread};
 use super::window::{Filled, Request, Window};
 use super::{admit, authorize, block, execute, reply, request, resolve, scheduler, track, wait};
-use crate::admin::{Deferral, Flow};
 use crate::clients::Progress;
-use crate::state::memory_wait::Demand;
+use crate::state::deferral::{Condition, Deferral, Flow};
+use crate::state::memory_wait::{Demand, MemoryWait};
 use crate::state::session::Replies;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
@@ -165,7 +164,7 @@ impl Batch<'_> {
                     _ => self.run_long(request, args, replies),
                 };
             self.session.forwarded.stamped.note_reply(replies, begin);
-            if self.session.replies != Replies::On && !matches!(flow, Flow::Defer(_)) {
+            if self.session.replies != Replies::On && !flow.is_deferred() {
                 self.session.silence(replies, begin);
             }
             if self.engine.ledger.is_open() {
@@ -173,7 +172,7 @@ impl Batch<'_> {
             }
             span.counted |= u32::from(self.tally.counted) << (run - span.first);
             // One that goes on is accounted for below, by the reading of the clock before it.
-            if alone && !matches!(flow, Flow::Defer(_)) {
+            if alone && !flow.is_deferred() {
                 let began = self.tally.started;
                 self.account().span(span, window, buffer);
                 span = Span { first: run + 1, counted: 0 };
@@ -182,17 +181,19 @@ impl Batch<'_> {
                 }
             }
             // What was pushed while a command ran stands behind its reply, the client's own messages among it.
-            if self.session.client.is_pushed() && flow != SUSPENDED && !forward::has_round(self.session) {
-                match flow {
-                    Flow::Close => self.session.client.take_all_pushes(replies),
-                    Flow::Done | Flow::Defer(_) => self.session.client.take_pushes(replies),
+            if self.session.client.is_pushed() && flow != Flow::Suspended && !forward::has_round(self.session)
+            {
+                if flow == Flow::Close {
+                    self.session.client.take_all_pushes(replies);
+                } else {
+                    self.session.client.take_pushes(replies);
                 }
             }
             let turn = match flow {
                 Flow::Done if replies.len() + self.engine.attachments.bytes() >= REPLIES_MAX => Turn::Flush,
                 Flow::Done => continue,
                 Flow::Close => Turn::Close,
-                Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
+                Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(self.defer(args)),
             };
             self.account().span(span, window, buffer);
             return Some(turn);
@@ -220,8 +221,10 @@ impl Batch<'_> {
         self.tally.counted = false;
         let began = self.tally.started;
         let flow = self.run_long(&request, args, replies);
-        if !flow.is_retry() {
+        self.session.wait.has_waited_for_replicas = false;
+        if flow != Flow::Retry {
             self.session.wait.conflicts = 0;
+            self.session.wait.memory = MemoryWait::default();
         }
         if self.tally.counted {
             account::ended_apart(
@@ -233,7 +236,7 @@ impl Batch<'_> {
             wait::yield_to_deferred(&self.env.thread.node, began);
         }
         match flow {
-            Flow::Defer(command) => Turn::Wait(self.defer(command, args)),
+            Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(self.defer(args)),
             flow @ (Flow::Done | Flow::Close) => {
                 self.session.wait.progress = None;
                 self.session.forwarded.stamped.note_reply(replies, begin);
@@ -269,12 +272,12 @@ impl Batch<'_> {
         let command = match resolve::from_client(&self.env, self.session, request, args) {
             Ok(ControlFlow::Continue(command)) => command,
             Ok(ControlFlow::Break(flow)) => return flow,
-            Err(refusal) => return self.refuse(refusal, request.spec, replies),
+            Err(refusal) => return self.refuse(refusal, request.spec, args, replies),
         };
         if self.session.proxy.is_some()
             && forward::must_wait(&self.env, self.session, &self.engine.settings, command)
         {
-            return Flow::Defer(Deferral::Forwarding);
+            return self.session.retry(Condition::Forwarded);
         }
         let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
         let begin = replies.len();
@@ -283,8 +286,8 @@ impl Batch<'_> {
             reply::bounded(replies, command.spec, self.session.protocol(), most).attaching(attaches);
         let flow = self
             .run_command(command, Origin::Client, &mut reply)
-            .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), replies));
-        if !matches!(flow, Flow::Defer(_)) {
+            .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), args, replies));
+        if !flow.is_deferred() {
             self.session.wait.resumption = None;
             self.session.client.insert_annotations(replies, begin);
         }
@@ -341,26 +344,16 @@ impl Batch<'_> {
     }
 
     #[cold]
-    fn defer(&mut self, command: Deferral, args: Args<'_>) -> Deferred {
-        if let Deferral::Conflict(_) = command {
-            self.session.wait.conflicts = self.session.wait.conflicts.saturating_add(1);
-        }
-        let stake = self.engine.ledger.basis();
-        let replacement = if command == Deferral::Renamed {
-            resolve::unalias(&self.env.thread.node, self.session, args)
-        } else if command == Deferral::ItemUpdate {
-            let header = args.at(3).get(..Header::LEN).unwrap_or_default();
-            Some([b"MC.UPDATE", args.at(1), args.at(2), header].into_iter().collect())
-        } else {
-            None
-        };
+    fn defer(&mut self, args: Args<'_>) -> Deferred {
+        // A large request that is rewritten needs no copy.
+        let args =
+            if self.session.wait.has_deferral(Deferral::replaces_arguments) { args.take(0) } else { args };
         let _exempt = Exempt::new(args.bytes() + 8 * args.len());
         Deferred {
-            command,
-            args: replacement.unwrap_or_else(|| args.into()),
+            args: args.into(),
             began: self.tally.started,
-            stake,
-            script: self.env.thread.suspended.outcome.take().into(),
+            stake: self.engine.ledger.basis(),
+            script: self.env.thread.suspended.outcome.take(),
             _exempt,
         }
     }

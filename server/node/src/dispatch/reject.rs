@@ -1,17 +1,15 @@
 //! Counts and answers a [`Refusal`].
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, DataCommand, Handler, Routing, TransactionCommand,
-};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, Routing, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::account;
 use super::refusal::Refusal;
 use super::thread::Thread;
-use crate::admin::{Deferral, Flow};
 use crate::clients::NO_COMMAND;
+use crate::state::deferral::Flow;
 use crate::state::role::{LOADING, NO_CURRENT_DATA, READ_ONLY};
 use crate::state::session::Session;
 use crate::telemetry::counters;
@@ -28,12 +26,6 @@ pub(super) fn answer(
     spec: Option<&CommandSpec>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    if spec.is_some_and(|spec| spec.handler == Handler::Data(DataCommand::McWrite))
-        && refusal.is_for_memory()
-        && session.multi.queue.is_none()
-    {
-        return Flow::Defer(Deferral::ItemUpdate);
-    }
     let is_cross_slot = matches!(refusal, Refusal::Redirect(Redirect::CrossSlot));
     let is_resent = session.client.forwarded.is_some()
         && !is_cross_slot

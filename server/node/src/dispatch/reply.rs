@@ -9,9 +9,9 @@ use super::command::Command;
 use super::env::Env;
 use super::ledger::ELSEWHERE;
 use super::thread::{EngineSide, REPLIES_MAX};
-use crate::admin::{Deferral, Flow};
 use crate::clients::{Limit, pushes};
 use crate::state::Node;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::memory_wait::Demand;
 use crate::state::session::Session;
 use crate::sys::headroom;
@@ -102,7 +102,7 @@ pub(super) fn complete(
     {
         session.wait.memory.set_demand(Demand::Asked(bytes));
         reply.rewind(begin);
-        return Flow::Defer(Deferral::Memory);
+        return session.retry(Condition::Memory);
     }
     let flow = if reply.is_cut() { refuse_reply(env, session, reply, begin, flow) } else { flow };
     if reply.has_attachments() {

@@ -21,8 +21,9 @@ use super::command::{Command, Origin};
 use super::refusal::Refusal;
 use super::thread::Thread;
 use super::{admit, authorize, execute, reply, route, track};
-use crate::admin::{Deferral, Flow, audit};
+use crate::admin::audit;
 use crate::clients::monitors::Sender;
+use crate::state::deferral::{Condition, Flow};
 use crate::sys::clock;
 
 /// Takes a resolved command through the other phases. The caller reports a refusal.
@@ -76,10 +77,10 @@ pub(super) fn run_fast(
 ) -> Flow {
     if admit::has_limits(&batch.env, &batch.engine.settings) {
         if admit::memory::must_wait(&batch.env, batch.session, batch.engine, command) {
-            return Flow::Defer(Deferral::Memory);
+            return batch.session.retry(Condition::Memory);
         }
         if let Err(refusal) = admit::check_limits(&batch.env, batch.session, batch.engine, command) {
-            return batch.refuse(refusal, Some(command.spec), replies);
+            return batch.refuse(refusal, Some(command.spec), command.args, replies);
         }
     }
     let mut reply = reply::for_data(replies, command.spec, batch.session.protocol(), batch.env.replies_max)
@@ -112,7 +113,7 @@ impl Nested {
         flow: Flow,
         reply: &[u8],
     ) {
-        if let Flow::Defer(_) = flow {
+        if flow.is_deferred() {
             return;
         }
         batch.account().nested(command, self.started, sender, flow, reply);

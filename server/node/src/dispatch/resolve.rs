@@ -12,8 +12,9 @@ use super::env::Env;
 use super::refusal::Refusal;
 use super::window::Request;
 use crate::admin::resolve::{is_http, resolve};
-use crate::admin::{Deferral, Flow, sentinel};
+use crate::admin::sentinel;
 use crate::state::Node;
+use crate::state::deferral::{Deferral, Flow};
 use crate::state::session::Session;
 
 /// The command of a client's request, or what becomes of a request that is none.
@@ -30,14 +31,18 @@ pub(super) fn from_client<'r>(
     };
     match resolved {
         Ok(spec) => Ok(ControlFlow::Continue(Command { spec, args, slot: request.slot })),
-        Err(_) if request.spec.is_none() && unalias(&env.thread.node, session, args).is_some() => {
-            Ok(ControlFlow::Break(Flow::Defer(Deferral::Renamed)))
+        Err(error) => {
+            if request.spec.is_none()
+                && let Some(original) = unalias(&env.thread.node, session, args)
+            {
+                return Ok(ControlFlow::Break(session.defer(Deferral::Rewrite(original))));
+            }
+            if is_http(args) {
+                tell_of_attack(env, session);
+                return Ok(ControlFlow::Break(Flow::Close));
+            }
+            Err(Refusal::Malformed(error))
         }
-        Err(_) if is_http(args) => {
-            tell_of_attack(env, session);
-            Ok(ControlFlow::Break(Flow::Close))
-        }
-        Err(error) => Err(Refusal::Malformed(error)),
     }
 }
 

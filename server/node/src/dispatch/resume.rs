@@ -16,7 +16,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::batch::Batch;
-use super::command::{Command, SUSPENDED, Scope};
+use super::command::{Command, Scope};
 use super::job::{Done, Job, Work};
 use super::ledger::Held;
 use super::receipt;
@@ -25,8 +25,8 @@ use super::request::Nested;
 use super::runner::Runner;
 use super::thread::Thread;
 use super::wait::FIRST_POLL;
-use crate::admin::Flow;
 use crate::clients::monitors::Sender;
+use crate::state::deferral::Flow;
 use crate::state::queue::NO_SLOT;
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
@@ -41,7 +41,7 @@ impl Batch<'_> {
         headroom::resume_script(runner.rules.growth);
         runner.limit_heap(&self.engine.settings);
         let mut flow = self.interpret(runner, None, &mut reply);
-        if flow != SUSPENDED {
+        if flow != Flow::Suspended {
             if work.writes {
                 forbid_retry(&mut reply, begin);
             }
@@ -55,7 +55,7 @@ impl Batch<'_> {
             );
             let left;
             (flow, left) = self.run_all(&work.rest, work.writes, Scope::Scripts(runner), &mut reply);
-            if flow == SUSPENDED {
+            if flow == Flow::Suspended {
                 *work = Work::transaction(left, work.writes, Vec::new(), work.is_cut);
             }
         }
@@ -96,7 +96,7 @@ impl Job {
         let conditions = batch.conditions();
         batch.engine.ledger.open(None, false);
         thread.counters.publish(&batch.engine.stats);
-        if flow == SUSPENDED {
+        if flow == Flow::Suspended {
             receipt::release_messages(thread, batch.session);
             let gathered = thread.tap.set_aside();
             let in_use = thread.in_use.take();

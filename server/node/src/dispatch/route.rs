@@ -21,10 +21,11 @@ use super::env::Env;
 use super::forward;
 use super::refusal::Refusal;
 use super::thread::{EngineSide, Thread};
-use crate::admin::{Deferral, Flow, pubsub};
+use crate::admin::pubsub;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::View;
 use crate::state::Node;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::queue::{NO_SLOT, Queue};
 use crate::state::redirect::Redirector;
 use crate::state::role::NO_CURRENT_DATA;
@@ -129,8 +130,8 @@ pub(super) fn reroute(
 ) -> Option<Flow> {
     let redirect = match why {
         Unserved::Redirect(redirect) => redirect,
-        Unserved::Conflict(conflict) => return Some(Flow::Defer(Deferral::Conflict(conflict))),
-        Unserved::Shut(slot) if is_leaving(env, slot) => return Some(Flow::Defer(Deferral::Paused)),
+        Unserved::Conflict(conflict) => return Some(session.retry(conflict)),
+        Unserved::Shut(slot) if is_leaving(env, slot) => return Some(session.retry(Condition::Unpaused)),
         Unserved::Shut(slot) => {
             env.view = env.thread.node.cluster.as_ref().map(MetadataHandle::borrow_view);
             if attempts < REROUTES_MAX {

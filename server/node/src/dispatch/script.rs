@@ -23,15 +23,15 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use self::host::Commands;
 use self::prepare::{Prepared, load, prepare};
 use super::batch::Batch;
-use super::command::{Command, SUSPENDED};
+use super::command::Command;
 use super::env::Env;
 use super::job::Work;
 use super::reply::forbid_retry;
 use super::route::{self, Unserved};
 use super::runner::{Isolation, Runner};
 use super::{account, execute, receipt, track};
-use crate::admin::{Deferral, Flow};
 use crate::clients::monitors::Sender;
+use crate::state::deferral::{Blocker, Condition, Flow};
 use crate::state::session::Session;
 use crate::sys::{allocator, headroom};
 use crate::telemetry::slowlog::abridged;
@@ -46,11 +46,11 @@ impl Batch<'_> {
     ) -> Flow {
         let (thread, Command { spec, args, .. }) = (self.env.thread, request);
         if thread.node.engine.is_draining() && !self.engine.sees_expired {
-            return Flow::Defer(Deferral::Draining);
+            return self.session.retry(Blocker::GlobalLock);
         }
         let mut runner = match thread.runners.take(&thread.node) {
             Ok(Some(runner)) => runner,
-            Ok(None) => return Flow::Defer(Deferral::Interpreter),
+            Ok(None) => return self.session.retry(Blocker::Interpreters),
             Err(error) => {
                 reply.error(&error);
                 return Flow::Done;
@@ -78,13 +78,13 @@ impl Batch<'_> {
                 .node
                 .engine
                 .alone(&thread.seat, run)
-                .unwrap_or(Flow::Defer(Deferral::Conflict(Conflict::SUSPENDED)))
+                .unwrap_or_else(|| self.session.retry(Conflict::SUSPENDED))
         } else {
             execute::serve(self, reply, |batch, reply| {
                 batch.reserve_and_run(&mut runner, command, request, reply)
             })
         };
-        if flow == SUSPENDED {
+        if flow == Flow::Suspended {
             // The job and the waiting connection each keep the arguments.
             headroom::obtain(2 * args.bytes());
             return self.suspend(runner, Work::script(spec, args, self.tally.started));
@@ -113,7 +113,7 @@ impl Batch<'_> {
         prepared.rules.asking = asking;
         let reserved = reserve(&self.env, self.session, runner, &prepared).map_err(Unserved::Conflict)?;
         if !reserved.map_err(|refused| Unserved::Shut(refused.slot))? {
-            return Ok(Flow::Defer(Deferral::Paused));
+            return Ok(self.session.retry(Condition::Unpaused));
         }
         // Only now, so that the scripts on a key see times in the order in which they run.
         self.freeze_time();
@@ -171,7 +171,7 @@ impl Batch<'_> {
         runner.progress.begin(self.env.now);
         let keys = prepared.invocation.keys;
         let flow = self.interpret(runner, Some(prepared.invocation), reply);
-        if is_function && flow == SUSPENDED {
+        if is_function && flow == Flow::Suspended {
             runner.progress.describe(abridged(args, |_| false));
         }
         // Redis 7.0 tracks the keys that a reading script declares; later versions only those that it reads.
@@ -205,7 +205,7 @@ impl Batch<'_> {
         let Outcome::Done { counted } = outcome else {
             rules.growth = headroom::growth();
             runner.account(&node.scripts);
-            return SUSPENDED;
+            return Flow::Suspended;
         };
         if rules.has_effects {
             forbid_retry(reply, begin);

@@ -1,6 +1,6 @@
 //! Runs the `FT.*` commands on this node's keys.
 //!
-//! A client's request runs in steps of a millisecond. Between two it is deferred, and then passes all phases again. In a
+//! A client's request runs in [steps](crate::state::stepper) of a millisecond. In a
 //! transaction or a script it runs in one step. What needs other nodes is left to `net/proxy/search`, which forwards the request to
 //! each primary. A primary answers that with its encoded share.
 
@@ -24,12 +24,13 @@ use super::command::Command;
 use super::refusal::Refusal;
 use super::{eviction, route};
 use crate::admin::search::{self, SLICE};
-use crate::admin::{Deferral, Flow};
 use crate::clients::monitors::Sender;
 use crate::ops::indexes::{self, Author};
 use crate::state::Node;
+use crate::state::deferral::{self, Condition, Deferral, Flow, Rules};
 use crate::state::search::{Job, Reach, Search, Task};
 use crate::state::session::wait::Progress;
+use crate::state::stepper::Need;
 
 /// Whether a request may wait.
 #[derive(Clone, Copy)]
@@ -41,7 +42,9 @@ pub(super) enum Mode<'h> {
 
 /// Why a request has not been answered.
 enum Stop {
-    Wait(Deferral),
+    Wait(Condition),
+    /// Other nodes answer it.
+    Remote,
     Fail(String),
 }
 
@@ -70,10 +73,14 @@ pub(super) fn run(
     match (advance(batch, &mut search, command, mode, reply), mode) {
         (Ok(()), _) => {}
         (Err(Stop::Fail(error)), _) => reply.error(&error),
-        (Err(Stop::Wait(_)), Mode::AtOnce(..)) => reply.error(&Redirect::TryAgain.to_string()),
-        (Err(Stop::Wait(deferral)), Mode::InSteps) => {
+        (Err(Stop::Wait(_) | Stop::Remote), Mode::AtOnce(..)) => reply.error(&Redirect::TryAgain.to_string()),
+        (Err(Stop::Wait(condition)), Mode::InSteps) => {
             batch.session.wait.progress = Some(Progress::Search(search));
-            return Flow::Defer(deferral);
+            return batch.session.retry(condition);
+        }
+        (Err(Stop::Remote), Mode::InSteps) => {
+            batch.session.wait.progress = Some(Progress::Search(search));
+            return batch.session.defer(Deferral::Finish(deferral::Task::RemoteSearch, Rules::Work));
         }
     }
     if let Mode::InSteps = mode {
@@ -90,7 +97,10 @@ fn advance(
     mode: Mode<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Stop> {
-    let (node, started) = (&*batch.env.thread.node, search.started);
+    let (node, started) = (&*batch.env.thread.node, search.stepper.started);
+    if let Some(error) = search.stepper.failure.take() {
+        return Err(Stop::Fail(error));
+    }
     loop {
         let is_outdated = search.gate_changes != node.engine.gate_changes() && !search.outlasts_migrations();
         if matches!(search.job, Job::Start) || is_outdated {
@@ -101,10 +111,7 @@ fn advance(
             }
         }
         if let Job::Remote(_) = search.job {
-            return Err(Stop::Wait(Deferral::RemoteSearch));
-        }
-        if let Job::Failed(error) = &mut search.job {
-            return Err(Stop::Fail(std::mem::take(error)));
+            return Err(Stop::Remote);
         }
         if !search.outlasts_migrations() && route::lacks_its_shard(&batch.env, batch.engine) {
             return Err(Stop::Fail(route::error_text(node, batch.session, &Redirect::ClusterDown)));
@@ -113,7 +120,7 @@ fn advance(
         let timer = Timer::new(
             &elapsed,
             if let Mode::InSteps = mode { SLICE } else { Duration::MAX },
-            search.timeout,
+            search.stepper.timeout,
         );
         let mut conflict = None;
         let outcome = if let Job::Query(_) = search.job {
@@ -122,20 +129,16 @@ fn advance(
             step(batch, search, command, mode, &timer, &mut conflict, reply)
         };
         let Err(halt) = outcome else { return Ok(()) };
-        let deferral = match halt {
-            Halt::Outdated if node.pause.has_it_miss_slots(batch.env.now) => {
-                search.job = Job::Start;
-                Deferral::Paused
-            }
+        // `None` if only other clients have to run before the next step.
+        let condition = match halt {
             Halt::Outdated => {
                 search.job = Job::Start;
-                Deferral::Step
+                node.pause.has_it_miss_slots(batch.env.now).then_some(Condition::Unpaused)
             }
             Halt::Failed(error) => return Err(error.into()),
-            Halt::Yield if search.wait.is_some() => Deferral::Query,
-            Halt::Yield => Deferral::Step,
-            Halt::Reserved => conflict.map_or(Deferral::Step, Deferral::Conflict),
-            Halt::Full if node.engine.free_dropped_index() => Deferral::Step,
+            Halt::Yield => (search.stepper.need != Need::Nothing).then_some(Condition::Step),
+            Halt::Reserved => conflict.map(Condition::from),
+            Halt::Full if node.engine.free_dropped_index() => None,
             Halt::Full => {
                 let db = batch.session.db;
                 if matches!(mode, Mode::AtOnce(..))
@@ -143,14 +146,14 @@ fn advance(
                 {
                     return Err(Error::Incomplete.into());
                 }
-                Deferral::Step
+                None
             }
         };
-        if search.time_left().is_zero() {
+        if search.stepper.time_left().is_zero() {
             return Err(Error::Timeout.into());
         }
-        if matches!(mode, Mode::InSteps) || deferral != Deferral::Step {
-            return Err(Stop::Wait(deferral));
+        if matches!(mode, Mode::InSteps) || condition.is_some() {
+            return Err(Stop::Wait(condition.unwrap_or(Condition::Step)));
         }
     }
 }
@@ -191,7 +194,7 @@ fn begin(
         }
         Stop::Fail(error)
     })?;
-    search.timeout = search.timeout.min(search::timeout(node, &task));
+    search.stepper.timeout = search.stepper.timeout.min(search::timeout(node, &task));
     let may_forward =
         node.in_cluster() && session.client.forwarded.is_none() && matches!(mode, Mode::InSteps);
     match task {
@@ -303,7 +306,7 @@ fn step(
     let (node, db) = (&*thread.node, session.db);
     let gate_changes = search.gate_changes;
     with_documents(batch, mode, conflict, |documents, cx| match &mut search.job {
-        Job::Start | Job::Query(_) | Job::Remote(_) | Job::Failed(_) => Err(Halt::Yield),
+        Job::Start | Job::Query(_) | Job::Remote(_) => Err(Halt::Yield),
         Job::Survey(survey, schema) => {
             let summary = survey.step(documents, timer)?;
             check_slots(node, gate_changes, now)?;

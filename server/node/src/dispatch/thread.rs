@@ -26,7 +26,7 @@ use super::window::Window;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::tap::Tap;
 use crate::state::Node;
-use crate::state::search::queue::{Queue, Work};
+use crate::state::stepper::queue::{Queue, Work};
 use crate::sys::data_clock::Offsets;
 use crate::sys::headroom;
 use crate::telemetry::counters::ThreadCounters;
@@ -57,9 +57,7 @@ pub(crate) struct Thread {
     pub(crate) in_use: RefCell<KeysInUse>,
     /// When expiry last skipped a busy slot.
     pub(crate) expiry_skipped: Cell<Option<Instant>>,
-    /// The KEYS command that is building a long reply holds a clone.
-    pub(crate) long_keys: Arc<()>,
-    /// The queries that read this node's indexes, and those that ask the shards.
+    /// The long KEYS commands and the queries that read this node's data, and the queries that ask the shards.
     pub(crate) scans: Queue,
     pub(crate) forwarded_queries: Queue,
     /// For transactions with many slots.
@@ -85,7 +83,6 @@ impl Thread {
             routes: RefCell::default(),
             in_use: RefCell::default(),
             expiry_skipped: Cell::default(),
-            long_keys: Arc::default(),
             scans: Queue::new(Work::Scan),
             forwarded_queries: Queue::new(Work::Forward),
             reservation: Cell::default(),

@@ -6,9 +6,9 @@ use nuthatch_proto::resp::Args;
 use super::env::Env;
 use super::eviction;
 use super::thread::{EngineSide, Thread};
-use crate::admin::Flow;
 use crate::clients::tracking::Mode;
 use crate::state::Node;
+use crate::state::deferral::Flow;
 use crate::state::session::Session;
 
 /// Before each request: the invalidations so far are about earlier replies, and go first.
@@ -55,6 +55,6 @@ pub(super) fn after_command(thread: &Thread, session: &mut Session, spec: &Comma
     thread.tap.invalidator.end_own_write();
     // CLIENT CACHING holds for the next command, or for all of a transaction or script.
     let is_prefix = matches!(spec.handler, Handler::Node(NodeCommand::ClientCaching | NodeCommand::Asking));
-    let goes_on = session.executing || session.multi.queue.is_some() || flow.is_retry();
+    let goes_on = session.executing || session.multi.queue.is_some() || flow == Flow::Retry;
     session.caching &= is_prefix || goes_on;
 }

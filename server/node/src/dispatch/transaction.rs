@@ -24,7 +24,7 @@ use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::batch::Batch;
-use super::command::{Command, Origin, SUSPENDED, Scope};
+use super::command::{Command, Origin, Scope};
 use super::env::Env;
 use super::job::Work;
 use super::ledger::Deed;
@@ -35,8 +35,9 @@ use super::route::{self, Unserved};
 use super::runner::Isolation;
 use super::thread::EngineSide;
 use super::{account, execute, receipt, reject, request};
-use crate::admin::{Deferral, Flow};
+use crate::admin;
 use crate::clients::admit_registrations;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::{Replies, Session};
 use crate::sys::memory::BUDGET;
@@ -147,7 +148,7 @@ impl<'a> Batch<'a> {
             && queue.requests().all(|(spec, args)| self.session.check(spec, args).is_ok())
         {
             self.session.multi.queue = Some(queue);
-            return Flow::Defer(Deferral::ClusterExec);
+            return admin::defer_cluster_transaction(self.session);
         } else {
             let watching = self.session.multi.watching.take();
             let begin = reply.mark();
@@ -163,7 +164,7 @@ impl<'a> Batch<'a> {
             (self.session.executing, self.session.multi.watching) = (false, watching);
             // What is silenced by parts need not be as a whole, as long as it is not: that is asked only of the silent.
             self.session.decides_in_parts &= self.session.replies != Replies::On;
-            if flow.is_retry() {
+            if flow == Flow::Retry {
                 self.session.multi.queue = Some(queue);
                 return flow;
             }
@@ -250,7 +251,7 @@ impl<'a> Batch<'a> {
                 nuthatch_lua::internal::names_keyspace_command(&node.scripts, spec.handler, args)
             };
             if self.env.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
-                return Ok(Flow::Defer(Deferral::Paused));
+                return Ok(self.session.retry(Condition::Unpaused));
             }
             if self.begin(queue, watching, reply)?.is_none() {
                 return Ok(Flow::Done);
@@ -296,7 +297,7 @@ impl<'a> Batch<'a> {
         let together = thread.tap.gather();
         receipt::begin(thread, self.session);
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
-        if flow == SUSPENDED {
+        if flow == Flow::Suspended {
             headroom::obtain(reply.len_since(begin));
             let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
             reply.refuse(begin);
@@ -344,7 +345,7 @@ impl<'a> Batch<'a> {
                     reply,
                 )
             });
-            if next == SUSPENDED {
+            if next == Flow::Suspended {
                 return (next, &commands[index..]);
             }
             silence_part(self.session, begin, reply);

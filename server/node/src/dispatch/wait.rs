@@ -10,8 +10,8 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::thread::Thread;
-use crate::admin::Deferral;
 use crate::state::Node;
+use crate::state::deferral::Blocker;
 use crate::sys::clock;
 use crate::telemetry::stalls::{Cause, Timer};
 
@@ -64,31 +64,28 @@ pub(super) fn yield_to_deferred(node: &Node, began: Duration) -> bool {
 }
 
 /// Waits until other clients' scripts and slow commands are out of the way; `false` if a script has become busy first.
-pub(super) async fn wait_for_scripts(thread: &Thread, reason: Deferral) -> bool {
+pub(crate) async fn wait_for_scripts(thread: &Thread, blocker: Blocker) -> bool {
     let node = &thread.node;
     let _counted = Arc::clone(&node.conflicts);
     let began = clock::monotonic();
-    if reason == Deferral::Conflict(Conflict::SUSPENDED) {
+    if let Blocker::Conflict(Conflict::SUSPENDED) = blocker {
         // Another thread may be waiting for the global lock, and every attempt fails at once until it is done.
         yield_now().await;
     }
     loop {
         let mut released = pin!(node.released.notified());
         released.as_mut().enable();
-        let lasts = if let Deferral::Conflict(conflict) = reason {
-            node.engine.is_in_conflict(conflict)
-        } else if reason == Deferral::OtherKeys {
-            Arc::strong_count(&thread.long_keys) > 1
-        } else if reason == Deferral::Interpreter {
-            !thread.runners.has_spare()
-        } else if node.engine.has_suspended_scripts() {
-            node.engine.is_draining()
-        } else {
-            if node.engine.is_draining() {
-                sleep(DRAIN_GRACE).await;
-                node.engine.stop_draining();
+        let lasts = match blocker {
+            Blocker::Conflict(conflict) => node.engine.is_in_conflict(conflict),
+            Blocker::Interpreters => !thread.runners.has_spare(),
+            Blocker::GlobalLock if node.engine.has_suspended_scripts() => node.engine.is_draining(),
+            Blocker::GlobalLock => {
+                if node.engine.is_draining() {
+                    sleep(DRAIN_GRACE).await;
+                    node.engine.stop_draining();
+                }
+                false
             }
-            false
         };
         if !lasts || node.scripts.running.is_busy(clock::now(), node.config.settings().busy_reply_threshold) {
             return !lasts;

@@ -18,11 +18,11 @@ mod moving;
 mod proxy;
 mod standby;
 mod unjoined;
+mod wait;
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
@@ -33,21 +33,19 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::task::{spawn_local, yield_now};
 
 pub(super) use self::moving::Moving;
+use self::wait::Resume;
 use super::proxy::{DetachedForwarder, Links};
-use super::socket::{Closed, OnEof, Socket};
-use crate::admin::{Deferral, Flow};
+use super::socket::{Closed, Socket};
 use crate::clients::users::Credential;
 use crate::clients::users::{LoginError, MEMCACHED_USER};
 use crate::clients::{Client, Limit};
-use crate::dispatch::deferred::{self, Deferred};
 use crate::dispatch::gather::LastRound;
 use crate::dispatch::intake::let_others_read;
-use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::shedding::Load;
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
-use crate::dispatch::{Batch, Turn};
+use crate::dispatch::{Batch, Deferred, Turn};
 use crate::ops::proxy_only;
-use crate::state::memory_wait::MemoryWait;
+use crate::state::deferral::Deferral;
 use crate::state::outwait_scripts;
 use crate::state::session::Session;
 use crate::sys::clock;
@@ -205,10 +203,10 @@ impl<'a> Connection<'a> {
             if !self.may_send() {
                 Box::pin(self.hold()).await?;
             }
-            if self.has_unsaved_flush(&turn) {
+            if self.has_unsaved_flush() {
                 Box::pin(self.hold_for_flush()).await?;
             }
-            self.send(&turn)?;
+            self.send()?;
             if !self.socket.is_flushed() {
                 if !self.session.auth.authenticated() {
                     return Err(self.socket.disconnect(Limit::OutputBuffer));
@@ -278,22 +276,12 @@ impl<'a> Connection<'a> {
                     yield_now().await;
                     return Ok(());
                 }
-                Turn::Wait(deferred) if deferred.command == Deferral::Wait => {
-                    turn = Box::pin(self.wait(deferred)).await?;
-                    continue;
-                }
-                Turn::Wait(deferred) if deferred.command == Deferral::Element => {
-                    self.socket.settle();
-                    Box::pin(self.blocked(deferred.into_args())).await?
-                }
-                Turn::Wait(deferred) => Box::pin(self.wait(deferred)).await?,
+                Turn::Wait(request) => match Box::pin(self.wait(request)).await? {
+                    Resume::Retry(request) => Box::pin(self.run_again(request)).await?,
+                    Resume::Turn(turn) => turn,
+                },
                 Turn::Close => return Err(Closed),
             };
-            // Whatever else ends apart from a batch may have written.
-            let effects = &self.thread.node.effects;
-            if effects.is_logged() {
-                self.session.client.note_written(effects.log.end());
-            }
         }
     }
 
@@ -366,21 +354,15 @@ impl<'a> Connection<'a> {
     fn turn_of_request(&mut self, args: &OwnedArgs) -> Turn {
         let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
-        let turn = Batch::new(thread, session, engine).attaching().run_again(args, replies);
-        session.wait.has_waited_for_replicas = false;
-        if !matches!(&turn, Turn::Wait(deferred) if matches!(deferred.command, Deferral::Memory | Deferral::Step))
-        {
-            session.wait.memory = MemoryWait::default();
-        }
-        turn
+        Batch::new(thread, session, engine).attaching().run_again(args, replies)
     }
 
     /// Sends the replies of the turn, and what was pushed meanwhile.
-    fn send(&mut self, turn: &Turn) -> Result<(), Closed> {
+    fn send(&mut self) -> Result<(), Closed> {
         let mut scratch = self.thread.scratch.borrow_mut();
         let Scratch { replies, engine, .. } = &mut *scratch;
         // What a suspended script has published follows its reply.
-        let is_suspended = || matches!(turn, Turn::Wait(deferred) if deferred.command == Deferral::Script);
+        let is_suspended = || self.session.wait.has_deferral(Deferral::holds_pushes);
         if self.session.client.is_pushed() && !is_suspended() {
             self.session.client.take_pushes(replies);
             if !engine.settings.notice_classes.is_empty() && !self.session.client.is_follower() {
@@ -412,91 +394,20 @@ impl<'a> Connection<'a> {
         self.socket.flush().await
     }
 
-    /// Waits for a command that cannot be answered at once, and keeps its reply.
-    #[cold]
-    async fn wait(&mut self, deferred: Deferred) -> Result<Turn, Closed> {
-        if deferred.command == Deferral::Standby {
-            return Err(Box::pin(self.serve_standby()).await);
-        }
-        if deferred.command == Deferral::Follow {
-            return self.follow(deferred.args).await;
-        }
-        let writes = matches!(deferred.command, Deferral::Flush | Deferral::Migrate);
-        let stake = deferred.stake.or_else(|| self.stake()).filter(|_| writes);
-        let Self { thread, links, socket, session, .. } = self;
-        let client = Arc::clone(&session.client);
-        let on_eof = if matches!(deferred.command, Deferral::Memory | Deferral::Replicas) {
-            OnEof::Unnoticed
-        } else {
-            if deferred.command != Deferral::Step && session.wait.search().is_none() {
-                socket.settle();
-            }
-            if deferred.only_waits() { OnEof::Close } else { OnEof::Continue }
-        };
-        // What a script publishes comes behind its reply, also to its own client, who is told of nothing else meanwhile.
-        let may_push = deferred.command != Deferral::Script;
-        let (mut replies, mut held) = (Vec::new(), None);
-        client.begin_wait(deferred.args.as_args().bytes());
-        let definitions = match links.zip(deferred.edited_user()) {
-            Some((links, name)) => Box::pin(links.user_definitions(session, name)).await,
-            None => Vec::new(),
-        };
-        let flow = {
-            let mut wait = pin!(async {
-                if let Some(links) = links.filter(|_| deferred.command == Deferral::RemoteSearch) {
-                    Box::pin(links.search(session, deferred.args.as_args(), &mut replies)).await;
-                } else if let Some(links) = links.filter(|_| deferred.command == Deferral::Query) {
-                    Box::pin(links.ask_shards(session, deferred.args.as_args())).await;
-                }
-                deferred.run(thread, session, &definitions, &mut replies, &mut held).await
-            });
-            loop {
-                let waited = socket.wait(on_eof, |cx| match wait.as_mut().poll(cx) {
-                    Poll::Pending if may_push && client.is_pushed() => Poll::Ready(None),
-                    wait @ (Poll::Ready(_) | Poll::Pending) => wait.map(Some),
-                });
-                if let Some(flow) = waited.await? {
-                    break flow;
-                }
-                let mut pushed = Vec::new();
-                client.take_pushes(&mut pushed);
-                socket.send(&mut pushed)?;
-                socket.flush().await?;
-            }
-        };
-        client.end_wait(clock::now());
-        if deferred.command.is_retry() {
-            return self.run_again(&deferred.args).await;
-        }
-        deferred::count_answer(thread, &client, &deferred, &replies);
-        session.silence(&mut replies, 0);
-        session.wait.resumption = None;
-        let held = held.or_else(|| {
-            writes.then(|| Held::alone(&self.thread.node.effects, stake, Deed::Wrote, &replies))?
-        });
-        self.hold_apart(held, &mut replies).await?;
-        self.save_flush().await?;
-        client.insert_annotations(&mut replies, 0);
-        self.session.forwarded.stamped.note_reply(&replies, 0);
-        self.send_apart(&mut replies).await?;
-        match flow {
-            Flow::Done | Flow::Defer(_) => Ok(Turn::Done { drained: true }),
-            Flow::Close => Err(Closed),
-        }
-    }
-
     /// Runs a command that was held back, or that has to be routed again; it may have to wait once more.
-    async fn run_again(&mut self, args: &OwnedArgs) -> Result<Turn, Closed> {
-        let turn = self.turn_of_request(args);
+    async fn run_again(&mut self, request: Deferred) -> Result<Turn, Closed> {
+        let turn = self.turn_of_request(&request.args);
+        drop(request);
         if !self.may_send() {
             self.hold().await?;
         }
-        if self.has_unsaved_flush(&turn) {
+        if self.has_unsaved_flush() {
             self.hold_for_flush().await?;
         }
-        self.send(&turn)?;
+        self.send()?;
         self.socket.flush().await?;
         self.session.release_invalidations();
+        self.note_written();
         Ok(turn)
     }
 }

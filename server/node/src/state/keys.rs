@@ -1,21 +1,19 @@
 //! A client's KEYS command between two of its steps.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_engine::internal::KeysProgress;
 
-use crate::sys::memory::Exempt;
+use super::stepper::Stepper;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Keys {
+    pub(crate) stepper: Stepper,
     pub(crate) progress: KeysProgress,
     /// The reply so far, without its header.
     pub(crate) reply: Vec<u8>,
-    /// Keeps `maxmemory` from evicting for that.
-    pub(crate) exempt: Exempt,
-    /// Its right to build a long reply.
-    pub(crate) permit: Option<Arc<()>>,
+    /// The capacity that the reply needs for the next step.
+    pub(crate) capacity: usize,
     /// The time of its earlier steps.
     pub(crate) spent: Duration,
 }

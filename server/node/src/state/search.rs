@@ -1,24 +1,17 @@
 //! The state of `FT.*` commands: a client's request in progress, and the node's cursors.
 
-mod memory;
-pub(crate) mod queue;
-
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nuthatch_cluster::internal::property;
 use nuthatch_cluster::topology::Topology;
 use nuthatch_proto::internal::SlotSet;
 use nuthatch_search::{
-    Cursors, Definitions, Edit, Error, Index, Merge, Request, Round, Scan, Schema, Survey, Sweep,
+    Cursors, Definitions, Edit, Index, Merge, Request, Round, Scan, Schema, Survey, Sweep,
 };
 use parking_lot::Mutex;
-use tokio::time::timeout;
 
-use self::memory::ResultMemory;
-use self::queue::Ticket;
-use crate::clients::Client;
+use super::stepper::Stepper;
 use crate::sys::clock;
 use crate::sys::memory::Exempt;
 
@@ -47,8 +40,6 @@ pub(crate) enum Job {
     CheckEmpty(Sweep),
     /// It waits for other nodes.
     Remote(Task),
-    /// A wait has ended with this error reply.
-    Failed(String),
 }
 
 /// An `FT.SEARCH` or `FT.AGGREGATE`.
@@ -77,86 +68,36 @@ pub(crate) enum Stage {
     Merging,
 }
 
-/// What a query needs before its next step.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wait {
-    Turn,
-    /// So many bytes in all.
-    Memory(usize),
-    Shards,
-}
-
 /// A request between two of its steps.
 pub(crate) struct Search {
     pub(crate) job: Job,
-    pub(crate) started: Instant,
-    /// The same by the clock of statistics.
+    pub(crate) stepper: Stepper,
+    /// Its start by the clock of statistics.
     pub(crate) began: Duration,
-    pub(crate) timeout: Duration,
     /// The engine's count when the job began. A slot that comes or goes meanwhile would be seen in part.
     pub(crate) gate_changes: u64,
     /// What the entry node has asked for, from cluster version 7 on.
     pub(crate) share: Option<(SlotSet, Round)>,
-    pub(crate) wait: Option<Wait>,
-    pub(crate) ticket: Option<Ticket>,
-    pub(crate) memory: ResultMemory,
 }
 
 impl std::fmt::Debug for Search {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Search").field("started", &self.started).finish_non_exhaustive()
+        f.debug_struct("Search").field("stepper", &self.stepper).finish_non_exhaustive()
     }
 }
 
 impl Search {
     pub(crate) fn new(began: Duration) -> Self {
-        Self {
-            job: Job::Start,
-            started: clock::monotonic(),
-            began,
-            timeout: Duration::MAX,
-            gate_changes: 0,
-            share: None,
-            wait: None,
-            ticket: None,
-            memory: ResultMemory::default(),
-        }
+        Self { job: Job::Start, stepper: Stepper::new(), began, gate_changes: 0, share: None }
     }
 
     /// Whether it has begun, and goes on while this node's slots come and go.
     pub(crate) fn outlasts_migrations(&self) -> bool {
         match &self.job {
+            _ if self.stepper.failure.is_some() => true,
             Job::Query(query) => query.reach == Reach::Shards || self.share.is_some(),
-            Job::Failed(_) => true,
             Job::Start | Job::Survey(..) | Job::Sweep(_) | Job::CheckEmpty(_) | Job::Remote(_) => false,
         }
-    }
-
-    /// Waits for its turn or its memory.
-    pub(crate) async fn wait(&mut self, client: &Client) {
-        let time_left = self.time_left();
-        let outcome = match (self.wait.take(), &self.ticket) {
-            (Some(Wait::Turn), Some(ticket)) => {
-                timeout(time_left, ticket.wait(time_left)).await.unwrap_or(Err(Error::Timeout))
-            }
-            (Some(Wait::Memory(bytes)), _) => {
-                match timeout(time_left, poll_fn(|cx| self.memory.poll_reserve(client, cx.waker(), bytes)))
-                    .await
-                {
-                    Ok(true) => Ok(()),
-                    Ok(false) => Err(Error::NoMemory),
-                    Err(_) => Err(Error::Timeout),
-                }
-            }
-            (Some(Wait::Turn | Wait::Shards) | None, _) => Ok(()),
-        };
-        if let Err(error) = outcome {
-            self.job = Job::Failed(error.to_string());
-        }
-    }
-
-    pub(crate) fn time_left(&self) -> Duration {
-        self.timeout.saturating_sub(self.started.elapsed())
     }
 }
 

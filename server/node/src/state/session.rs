@@ -20,6 +20,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use self::auth::Auth;
 use self::multi::Multi;
 use self::wait::{Progress, WaitState};
+use super::deferral::{Condition, Deferral, Flow, Rules, Task, TaskCall};
 use super::freshness::{LastWrite, ReadConditions};
 use super::proxy::Proxy;
 use super::stamped::Stamped;
@@ -162,6 +163,25 @@ impl Session {
             caching: false,
             proxy: None,
         }
+    }
+
+    /// Has the running request wait. The command returns the flow.
+    pub(crate) fn defer(&self, deferral: Deferral) -> Flow {
+        self.wait.defer(deferral)
+    }
+
+    /// Has the request run again once the condition holds.
+    pub(crate) fn retry(&self, condition: impl Into<Condition>) -> Flow {
+        self.defer(Deferral::Retry(condition.into()))
+    }
+
+    /// Has a task write the request's reply.
+    pub(crate) fn finish(
+        &self,
+        rules: Rules,
+        task: impl AsyncFnOnce(TaskCall<'_>) -> Flow + Send + 'static,
+    ) -> Flow {
+        self.defer(Deferral::Finish(Task::own(task), rules))
     }
 
     /// Writes what was pushed until now, before the reply of the command that runs. Within EXEC's reply is no place for it.

@@ -15,11 +15,13 @@ use nuthatch_cluster::topology::Rejected;
 use nuthatch_config::read_acl_file;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use crate::admin::{Call, Deferral, Flow, NO_CLUSTER, config, text};
+use crate::admin::{Call, NO_CLUSTER, config, text};
 use crate::clients::Client;
 use crate::clients::users::{Definition, Edits, Table};
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
+use crate::state::deferral::{Deferral, Flow, Rules, Task};
+use crate::state::session::Session;
 
 /// How often an edit is proposed before the client is told of the conflict.
 const ATTEMPTS_MAX: usize = 32;
@@ -202,7 +204,7 @@ fn common_result(name: &str, mut results: Vec<User>) -> Result<Edits, String> {
 
 pub(in crate::admin) fn run(command: Command, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     if call.node.in_cluster() {
-        return Flow::Defer(Deferral::Users(command));
+        return defer(command, call.session);
     }
     call.session.client.begin_changing_users();
     let applied = Edit::parse(command, call.node, call.args).and_then(|mut edit| {
@@ -212,7 +214,16 @@ pub(in crate::admin) fn run(command: Command, call: &Call<'_>, reply: &mut Reply
     finish(applied, call.node, &call.session.client, reply)
 }
 
-pub(in crate::admin) async fn run_in_cluster(
+pub(in crate::admin) fn defer(command: Command, session: &Session) -> Flow {
+    if command == Command::SetUser {
+        return session.defer(Deferral::Finish(Task::SetUser, Rules::Work));
+    }
+    session.finish(Rules::Work, async move |mut call| {
+        run_in_cluster(command, call.node, &call.session.client, call.args, &[], &mut call.reply).await
+    })
+}
+
+pub(crate) async fn run_in_cluster(
     command: Command,
     node: &Node,
     client: &Client,

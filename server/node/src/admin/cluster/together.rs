@@ -7,14 +7,15 @@
 
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::topology::{NodeState, SlotRange};
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler};
+use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::Refusal;
 use super::words::{self, SlotAction};
-use super::{Change, Refusal};
-use crate::admin::{self, Deferral, Flow};
+use crate::admin;
 use crate::cluster::metadata::View;
 use crate::state::Node;
+use crate::state::deferral::Flow;
 use crate::state::session::Session;
 use crate::sys::clock;
 
@@ -32,8 +33,7 @@ enum Part {
 }
 
 /// Runs the commands that wait, and answers as EXEC does.
-pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, replies: &mut Vec<u8>) {
-    let protocol = session.protocol();
+pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, mut reply: ReplyWriter<'_>) {
     let (Some(queue), Some(handle)) = (session.multi.queue.take(), &node.cluster) else { return };
     let view = handle.view();
     let mut parts: Vec<Part> =
@@ -47,7 +47,6 @@ pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, replies: 
     }
     let changes: Vec<_> = parts.iter().filter_map(Part::change).cloned().collect();
     let made = if changes.is_empty() { Ok(()) } else { handle.commit(changes).await.map(|_| ()) };
-    let mut reply = ReplyWriter::new(replies, protocol);
     reply.array(parts.len());
     for (part, (spec, args)) in parts.into_iter().zip(queue.requests()) {
         let begin = reply.mark();
@@ -76,48 +75,31 @@ fn part(node: &Node, session: &mut Session, view: &View, spec: &CommandSpec, arg
     let mut said = Vec::new();
     let mut reply = ReplyWriter::new(&mut said, session.protocol());
     let call = admin::Call { node, session, now: clock::now(), args };
-    match admin::run(command, call, &mut reply) {
-        Flow::Done => Part::Said(said),
-        Flow::Defer(Deferral::Cluster(change)) => match planned(change, view, args) {
-            Ok(Some(change)) => Part::Change(change),
-            Ok(None) => Part::Nothing,
-            Err(refusal) => Part::Refused(refusal),
-        },
-        Flow::Defer(_) | Flow::Close => Part::Refused(NOT_ALLOWED.to_owned()),
+    if admin::run(command, call, &mut reply) == Flow::Done {
+        return Part::Said(said);
+    }
+    // One proposal replaces the commands' own tasks.
+    session.wait.take_deferral();
+    match planned(command, view, args) {
+        Ok(Some(change)) => Part::Change(change),
+        Ok(None) => Part::Nothing,
+        Err(refusal) => Part::Refused(refusal),
     }
 }
 
 /// What a command changes, if it can be one of several.
-fn planned(change: Change, view: &View, args: Args<'_>) -> Result<Option<TopologyChange>, Refusal> {
+fn planned(command: NodeCommand, view: &View, args: Args<'_>) -> Result<Option<TopologyChange>, Refusal> {
     let (words, node) = (args.skip(2), view.me);
-    Ok(Some(match change {
-        Change::AddSlots => TopologyChange::AddSlots { node, ranges: words::slots(words)? },
-        Change::AddSlotsRange => {
+    Ok(Some(match command {
+        NodeCommand::ClusterAddSlots => TopologyChange::AddSlots { node, ranges: words::slots(words)? },
+        NodeCommand::ClusterAddSlotsRange => {
             TopologyChange::AddSlots { node, ranges: words::slot_ranges(words, "addslotsrange")? }
         }
-        Change::DelSlots => taken(view, words::slots(words)?),
-        Change::DelSlotsRange => taken(view, words::slot_ranges(words, "delslotsrange")?),
+        NodeCommand::ClusterDelSlots => taken(view, words::slots(words)?),
+        NodeCommand::ClusterDelSlotsRange => taken(view, words::slot_ranges(words, "delslotsrange")?),
         // Nothing is open that could be closed: a slot has one owner.
-        Change::SetSlot if words::set_slot(args)?.1 == SlotAction::Stable => return Ok(None),
-        Change::CancelSlotMigrations
-        | Change::ConfigSet
-        | Change::DebugMetadata
-        | Change::Failover
-        | Change::FlushSlots
-        | Change::AcceptCopy
-        | Change::ForceEmpty
-        | Change::Forget
-        | Change::GetKeysInSlot
-        | Change::Meet
-        | Change::MigrateSlots
-        | Change::Node
-        | Change::Rebalance
-        | Change::Recover
-        | Change::Unset
-        | Change::Replicate
-        | Change::Reset
-        | Change::SetSlot
-        | Change::Standby => return Err(NOT_ALLOWED.to_owned()),
+        NodeCommand::ClusterSetSlot if words::set_slot(args)?.1 == SlotAction::Stable => return Ok(None),
+        _ => return Err(NOT_ALLOWED.to_owned()),
     }))
 }
 

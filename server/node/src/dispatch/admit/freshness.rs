@@ -17,13 +17,13 @@ use nuthatch_proto::redirect::Redirect;
 use tokio::time::timeout;
 
 use super::{refuse_here, runs_any};
-use crate::admin::{Deferral, Flow};
 use crate::cluster::metadata::View;
 use crate::dispatch::command::{Command, first_slot, waits_for_exec};
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::route;
 use crate::state::Node;
+use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::sys::mutation::{self, NodeRule};
@@ -90,13 +90,13 @@ pub(super) fn check(
     let Err(missing) = at_replica(node, view, &after.token) else { return Ok(None) };
     let may_wait = missing == Missing::Behind && is_within(WAIT_AGE_MAX_MS);
     if may_wait && env.now < *after.timeout.get_or_insert(Timestamp(env.now.0 + WAIT_MS)) {
-        return Ok(Some(Flow::Defer(Deferral::Position)));
+        return Ok(Some(session.retry(Condition::Position)));
     }
     Err(redirect(env, session, command))
 }
 
 /// Waits until the replica is no longer behind the connection's token, or the time for that is over.
-pub(in crate::dispatch) async fn wait(node: &Node, session: &Session) {
+pub(crate) async fn wait(node: &Node, session: &Session) {
     let Some((cluster, after)) = node.cluster.as_ref().zip(session.reads.after.as_ref()) else { return };
     let left = after.timeout.unwrap_or_default().0.saturating_sub(clock::now().0);
     let caught_up = async {

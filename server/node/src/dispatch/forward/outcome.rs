@@ -10,7 +10,7 @@ use crate::effects::log::search;
 use crate::state::Node;
 
 /// Writes the reply, and returns its commit condition: recovered replies are released as the original ones would have been.
-pub(in crate::dispatch) async fn answer(node: &Node, stamp: &[u8], replies: &mut Vec<u8>) -> Option<Held> {
+pub(crate) async fn answer(node: &Node, stamp: &[u8], replies: &mut Vec<u8>) -> Option<Held> {
     let mut reply = ReplyWriter::new(replies, Protocol::Resp2);
     let Some((findings, condition)) = find(node, stamp).await else {
         reply.error(&Redirect::TryAgain.to_string());

@@ -18,7 +18,7 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_search::Round;
 
 use super::watch;
-use crate::admin::{Call, Deferral, Flow, queries};
+use crate::admin::{Call, queries};
 use crate::clients::tracking::Options;
 use crate::clients::users::Credential;
 use crate::dispatch::env::Env;
@@ -27,6 +27,7 @@ use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::{EngineSide, Thread};
 use crate::state::Node;
 use crate::state::blocked::Resumption;
+use crate::state::deferral::{Deferral, Flow, Rules, Task};
 use crate::state::search::Search;
 use crate::state::session::Session;
 use crate::state::session::wait::Progress;
@@ -146,7 +147,7 @@ pub(in crate::dispatch) fn apply(
             session.forwarded.stamped.begin(&stamp, epoch_number);
             receipt::check_epoch(session, &side.ledger);
         }
-        Control::Outcome(_) => return Flow::Defer(Deferral::Receipts),
+        Control::Outcome(_) => return session.defer(Deferral::Finish(Task::Receipts, Rules::Idle)),
         Control::Detach => {
             node.pubsub.forget(&session.client);
             session.write_pushes(&mut reply);
@@ -167,8 +168,8 @@ pub(in crate::dispatch) fn apply(
         }
         Control::Share { slots, round, timeout_ms } => {
             let Some(round) = Round::decode(round) else { return Flow::Close };
-            let timeout = Duration::from_millis(timeout_ms);
-            let search = Search { share: Some((slots, round)), timeout, ..Search::new(clock::since_epoch()) };
+            let mut search = Search { share: Some((slots, round)), ..Search::new(clock::since_epoch()) };
+            search.stepper.timeout = Duration::from_millis(timeout_ms);
             session.wait.progress = Some(Progress::Search(Box::new(search)));
         }
         // The command has ended by itself.

@@ -6,12 +6,12 @@ use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
-use crate::admin::Flow;
 use crate::clients::Limit;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
 use crate::dispatch::forward::split;
 use crate::dispatch::refusal::Refusal;
+use crate::state::deferral::Flow;
 use crate::state::session::Session;
 use crate::sys::headroom;
 use crate::telemetry::counters;

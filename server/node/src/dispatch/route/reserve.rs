@@ -3,14 +3,14 @@
 use nuthatch_engine::internal::reserve_for;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
 
-use crate::admin::{Deferral, Flow};
 use crate::dispatch::command::{Caller, Command};
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::runner::Isolation;
+use crate::state::deferral::Flow;
 use crate::state::session::Session;
 
-/// Reserves the slots of a command. `Some` if the script has to be suspended for them.
+/// Reserves the slots of a command. `Some` if the script has to be suspended for them; its rules keep the conflict.
 pub(super) fn reserve(
     env: &mut Env<'_>,
     session: &Session,
@@ -38,5 +38,5 @@ pub(super) fn reserve(
         return Err(Refusal::ScriptKeyUndeclared);
     }
     caller.rules.conflict = Some(conflict);
-    Ok(Some(Flow::Defer(Deferral::Conflict(conflict))))
+    Ok(Some(Flow::Retry))
 }

@@ -7,13 +7,13 @@ use nuthatch_lua::{Control, Host, NotRun, Progress, Rejected};
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
-use crate::admin::Flow;
 use crate::dispatch::batch::Batch;
 use crate::dispatch::command::{Caller, Command, Origin, first_slot};
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::reply::forbid_retry;
 use crate::dispatch::runner::{Isolation, Rules};
 use crate::dispatch::{account, execute, request, resolve};
+use crate::state::deferral::Flow;
 use crate::state::queue::NO_SLOT;
 use crate::sys::{clock, headroom};
 
@@ -112,7 +112,7 @@ impl Host for Commands<'_, '_> {
             matches!(outcome, Err(Refusal::Redirect(_))) || account::is_redirection(writer.since(begin));
         match outcome {
             Err(refusal) => return Err(self.reject(Some(spec), refusal.into())),
-            Ok(Flow::Defer(_)) => return Err(NotRun::Later),
+            Ok(Flow::Retry | Flow::Pending | Flow::Suspended) => return Err(NotRun::Later),
             Ok(Flow::Done | Flow::Close) => {}
         }
         let has_run = !writer.since(begin).starts_with(b"-");

@@ -2,12 +2,11 @@
 
 use tokio::sync::oneshot;
 
-use crate::admin::Flow;
 use crate::dispatch::batch::Batch;
-use crate::dispatch::command::SUSPENDED;
 use crate::dispatch::env::Env;
 use crate::dispatch::job::{Conditions, Job, Work};
 use crate::dispatch::runner::{Isolation, Runner};
+use crate::state::deferral::{Deferral, Flow, Rules, Task};
 use crate::sys::headroom;
 use crate::sys::memory::Exempt;
 
@@ -39,7 +38,7 @@ impl Batch<'_> {
             exempt,
         });
         suspended.added.notify_one();
-        SUSPENDED
+        self.session.defer(Deferral::Finish(Task::Script, Rules::Script))
     }
 
     pub(in crate::dispatch) fn conditions(&self) -> Conditions {

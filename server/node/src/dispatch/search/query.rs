@@ -15,8 +15,9 @@ use super::{Mode, check_slots, with_documents};
 use crate::admin::search;
 use crate::dispatch::batch::Batch;
 use crate::dispatch::command::Command;
-use crate::state::search::queue::Ticket;
-use crate::state::search::{Job, Query, Reach, Search, Stage, Wait};
+use crate::state::search::{Job, Query, Reach, Search, Stage};
+use crate::state::stepper::queue::Ticket;
+use crate::state::stepper::{Need, Stepper};
 use crate::sys::allocator;
 use crate::sys::memory::BUDGET;
 
@@ -43,7 +44,7 @@ pub(super) fn begin(
     Job::Query(Box::new(Query { index, request, reach, merge, stage: Stage::Asking }))
 }
 
-/// Goes on until the query is answered. If it yields, [`Search::wait`] says whether it waits for more than its next step.
+/// Goes on until the query is answered. If it yields, [`Stepper::need`] says whether it waits for more than its next step.
 pub(super) fn step(
     batch: &mut Batch<'_>,
     search: &mut Search,
@@ -54,13 +55,14 @@ pub(super) fn step(
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Halt> {
     let is_queued = matches!(mode, Mode::InSteps) && !has_turn(batch, search);
-    if is_queued && !search.ticket.as_ref().is_some_and(Ticket::trial_step) {
-        search.wait = Some(Wait::Turn);
+    if is_queued && !search.stepper.ticket.as_ref().is_some_and(Ticket::trial_step) {
+        search.stepper.need = Need::Permit;
         return Err(Halt::Yield);
     }
-    let Search { job: Job::Query(query), share, gate_changes, memory, wait, .. } = search else {
+    let Search { job: Job::Query(query), share, gate_changes, stepper, .. } = search else {
         return Ok(());
     };
+    let Stepper { memory, need, .. } = stepper;
     let node = &*batch.env.thread.node;
     let client = Arc::clone(&batch.session.client);
     // What the merge holds during a scan.
@@ -81,7 +83,7 @@ pub(super) fn step(
     let mut run = || loop {
         query.stage = match &mut query.stage {
             Stage::Asking if query.reach == Reach::Shards => {
-                *wait = Some(Wait::Shards);
+                *need = Need::Shards;
                 return Err(Halt::Yield);
             }
             Stage::Asking => {
@@ -127,15 +129,13 @@ pub(super) fn step(
     };
     let outcome = run();
     if outcome.is_ok() {
-        if let Some(ticket) = &mut search.ticket {
-            ticket.answer_bytes = Some(memory.peak());
-        }
+        stepper.note_answered();
         return outcome;
     }
     let scanned = if let Stage::Scanning(scan) = &query.stage { scan.bytes() } else { 0 };
     memory.hold(&client, query.merge.bytes() + scanned);
     if let (Err(Halt::Failed(Error::NoMemory)), Some(bytes)) = (&outcome, lacked.get()) {
-        *wait = Some(if is_queued { Wait::Turn } else { Wait::Memory(bytes) });
+        *need = if is_queued { Need::Permit } else { Need::Memory(bytes) };
         return Err(Halt::Yield);
     }
     outcome
@@ -149,9 +149,8 @@ fn has_turn(batch: &Batch<'_>, search: &mut Search) -> bool {
     }
     let thread = batch.env.thread;
     let queue = if query.reach == Reach::Shards { &thread.forwarded_queries } else { &thread.scans };
-    let time_left = search.time_left();
     let shape = || query.request.shape((batch.session.db, batch.session.auth.user_name()));
-    search.ticket.get_or_insert_with(|| queue.enter(shape(), time_left)).step()
+    search.stepper.has_permit(queue, shape)
 }
 
 fn step_scan(

@@ -19,13 +19,13 @@ use nuthatch_engine::Outcome;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
-use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use super::wait::Resume;
 use super::{Closed, Connection};
 use crate::dispatch::ledger::{Deed, Held};
-use crate::dispatch::{Turn, account};
+use crate::dispatch::{Deferred, Turn, account};
 use crate::net::socket::OnEof;
 use crate::state::blocked::{Blocked, DEMOTED, Resumption, UNBLOCKED};
 use crate::state::session::wait::Progress;
@@ -37,9 +37,10 @@ const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 impl Connection<'_> {
     /// Waits for what the command asks for, and sends its reply.
     #[cold]
-    pub(super) async fn blocked(&mut self, args: OwnedArgs) -> Result<Turn, Closed> {
+    pub(super) async fn blocked(&mut self, request: Deferred) -> Result<Resume, Closed> {
+        let args = &request.args;
         let Some(Progress::Blocked(blocked)) = self.session.wait.progress.take() else {
-            return Ok(Turn::Done { drained: true });
+            return Ok(Resume::Turn(Turn::Done { drained: true }));
         };
         self.session.client.begin_wait(args.as_args().bytes());
         if self.session.forwarded.stamped.is_active() && !blocked.wait.waiter().writes() {
@@ -81,14 +82,14 @@ impl Connection<'_> {
                 reply.error(DEMOTED);
                 account::answered_apart(self.thread, args.as_args(), &replies);
                 self.send_apart(&mut replies).await?;
-                return Ok(Turn::Close);
+                return Ok(Resume::Turn(Turn::Close));
             }
             Outcome::Moved if !self.thread.node.serves_keys() => {
                 reply.error(&Redirect::ClusterDown.to_string());
             }
             Outcome::Moved => {
                 self.session.wait.resumption = resumption.map(Box::new);
-                return self.run_again(&args).await;
+                return Ok(Resume::Retry(request));
             }
         }
         account::answered_apart(self.thread, args.as_args(), &replies);
@@ -103,7 +104,8 @@ impl Connection<'_> {
             self.hold_apart(held, &mut replies).await?;
         }
         self.send_apart(&mut replies).await?;
-        Ok(Turn::Done { drained: true })
+        self.note_written();
+        Ok(Resume::Turn(Turn::Done { drained: true }))
     }
 
     /// Waits for the end of the wait.

@@ -14,15 +14,14 @@ use nuthatch_proto::resp::Attachments;
 use nuthatch_storage::Durability;
 
 use super::{Closed, Connection, let_others_read};
-use crate::admin::Deferral;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::reign::Reign;
-use crate::dispatch::Turn;
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::REPLIES_MAX;
 use crate::effects::disk::Disk;
 use crate::net::socket::OnEof;
 use crate::ops::save;
+use crate::state::deferral::Deferral;
 
 impl<'a> Connection<'a> {
     fn reign(&self) -> Option<&'a Reign> {
@@ -94,11 +93,9 @@ impl<'a> Connection<'a> {
 
     /// Whether the replies wait for a FLUSHALL to be saved. A waiting command that would block the snapshot ends first.
     #[inline]
-    pub(super) fn has_unsaved_flush(&self, turn: &Turn) -> bool {
-        let blocks_saves =
-            |command| matches!(command, Deferral::Script | Deferral::Save | Deferral::Reload { .. });
+    pub(super) fn has_unsaved_flush(&self) -> bool {
         self.session.client.unsaved_flush.load(Relaxed) != 0
-            && !matches!(turn, Turn::Wait(deferred) if blocks_saves(deferred.command))
+            && !self.session.wait.has_deferral(Deferral::blocks_saves)
     }
 
     /// Saves that flush. Other connections use the thread's buffers meanwhile.

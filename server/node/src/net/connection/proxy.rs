@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::wait::Resume;
 use super::{Closed, Connection, Exit};
-use crate::admin::Deferral;
-use crate::dispatch::Turn;
-use crate::dispatch::deferred::Deferred;
+use crate::dispatch::{Deferred, Turn};
 use crate::net::proxy::{DetachedForwarder, Forwarder, Links};
+use crate::state::deferral::Deferral;
 use crate::state::session::Replies;
 use crate::state::shutdown::{
     DRAIN_BUSY_AFTER, DRAIN_FORCED_AFTER, DRAIN_IDLE, MOVING_BUSY_AFTER, MOVING_TIMEOUT,
@@ -58,8 +58,7 @@ impl Connection<'_> {
                 })
                 .await?
             };
-            let is_postponed =
-                matches!(&turn, Turn::Wait(request) if request.command == Deferral::Forwarding);
+            let is_postponed = self.session.wait.has_deferral(Deferral::awaits_forwarded_replies);
             forwarder.forward(self.thread, &mut self.socket, &mut self.session, is_postponed).await?;
             if let Some(since) = self.thread.node.draining_since.get() {
                 last_read.take_if(|_| self.socket.reads != reads);
@@ -87,21 +86,11 @@ impl Connection<'_> {
                 return Ok(Exit::Move(Some(Box::new(forwarder.detach()))));
             }
             match turn {
-                Turn::Wait(request)
-                    if matches!(
-                        request.command,
-                        Deferral::Forwarding | Deferral::Renamed | Deferral::ItemUpdate
-                    ) =>
-                {
-                    postponed = Some(request)
-                }
-                Turn::Wait(request) if request.command == Deferral::Memory => {
-                    Box::pin(crate::dispatch::memory::wait(self.thread, &self.session)).await;
-                    postponed = Some(request);
-                }
-                Turn::Wait(_) | Turn::Done { .. } | Turn::Flush | Turn::Close => {
-                    self.after(turn).await?;
-                }
+                Turn::Wait(request) => match Box::pin(self.wait(request)).await? {
+                    Resume::Retry(request) => postponed = Some(request),
+                    Resume::Turn(turn) => self.after(turn).await?,
+                },
+                Turn::Done { .. } | Turn::Flush | Turn::Close => self.after(turn).await?,
             }
         }
     }

@@ -25,9 +25,10 @@ use super::{Channels, Links, query};
 use crate::admin::search::{cursor_holders, forwarded_words, prepare};
 use crate::clients::monitors::Sender;
 use crate::ops::indexes;
-use crate::state::search::{Job, Search, Stage, Task, Wait};
+use crate::state::search::{Job, Search, Stage, Task};
 use crate::state::session::Session;
 use crate::state::session::wait::Progress;
+use crate::state::stepper::Need;
 use crate::sys::clock;
 
 const UNAVAILABLE: &str = "CLUSTERDOWN A shard's primary is unavailable (see proxy-timeout)";
@@ -45,12 +46,13 @@ impl Links {
         let reply = &mut ReplyWriter::new(replies, session.protocol());
         let node = &*self.thread.node;
         loop {
-            let error = match timeout(search.time_left(), self.run_task(&search, session, args, reply)).await
-            {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => error,
-                Err(_) => return reply.error(&Error::Timeout.to_string()),
-            };
+            let error =
+                match timeout(search.stepper.time_left(), self.run_task(&search, session, args, reply)).await
+                {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => error,
+                    Err(_) => return reply.error(&Error::Timeout.to_string()),
+                };
             // The alias's former index may have been dropped meanwhile.
             if let Job::Remote(Task::Info(index)) = &search.job
                 && indexes::has_moved(node, session.db, args.at(1), index.schema())
@@ -66,11 +68,11 @@ impl Links {
 
     /// Gets the shares of a round, if the session's query waits for them.
     pub(in crate::net) async fn ask_shards(self: &Rc<Self>, session: &mut Session, args: Args<'_>) {
-        let is_due = session.wait.search().is_some_and(|search| search.wait == Some(Wait::Shards));
+        let is_due = session.wait.search().is_some_and(|search| search.stepper.need == Need::Shards);
         let Some(Progress::Search(mut search)) = session.wait.progress.take_if(|_| is_due) else {
             return;
         };
-        let time_left = search.time_left();
+        let time_left = search.stepper.time_left();
         if let Job::Query(query) = &mut search.job {
             let task = Task::Query(Arc::clone(&query.index), Arc::clone(&query.request));
             let mut request = Vec::new();
@@ -82,12 +84,12 @@ impl Links {
             } else {
                 Scope::Cover(Cover { missing: round.slots(), round: round.encode(), end })
             };
-            search.memory.lend(&session.client);
+            search.stepper.memory.lend(&session.client);
             match timeout(time_left, self.gather(session, scope, &request)).await {
                 Ok(Ok(shares)) => {
                     query.merge.receive_shares(shares);
                     query.stage = Stage::Merging;
-                    search.memory.hold(&session.client, query.merge.bytes());
+                    search.stepper.memory.hold(&session.client, query.merge.bytes());
                 }
                 // The alias's former index may have been dropped meanwhile.
                 Ok(Err(_))
@@ -100,8 +102,8 @@ impl Links {
                 {
                     search.job = Job::Start
                 }
-                Ok(Err(error)) => search.job = Job::Failed(error),
-                Err(_) => search.job = Job::Failed(Error::Timeout.to_string()),
+                Ok(Err(error)) => search.stepper.failure = Some(error),
+                Err(_) => search.stepper.failure = Some(Error::Timeout.to_string()),
             }
         }
         session.wait.progress = Some(Progress::Search(search));

@@ -1,11 +1,14 @@
-//! What a connection keeps of a request that waits. The reason for the wait is its `Deferral`.
+//! What a connection keeps of a request that waits.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use crate::state::blocked::{Blocked, Resumption};
+use crate::state::deferral::{Deferral, Flow};
 use crate::state::keys::Keys;
 use crate::state::memory_wait::MemoryWait;
 use crate::state::search::Search;
+use crate::state::stepper::Stepper;
 
 /// How far the command has got. A new command that waits with state adds a variant.
 #[derive(Debug)]
@@ -18,6 +21,8 @@ pub(crate) enum Progress {
 /// The fields besides `progress` can accompany any of its variants: KEYS may also wait for memory or a slot.
 #[derive(Debug, Default)]
 pub(crate) struct WaitState {
+    /// From the command that waits until the connection serves it.
+    deferral: RefCell<Option<Deferral>>,
     pub(crate) progress: Option<Progress>,
     pub(crate) memory: MemoryWait,
     /// Present if the next command has waited before.
@@ -29,6 +34,29 @@ pub(crate) struct WaitState {
 }
 
 impl WaitState {
+    #[cold]
+    pub(super) fn defer(&self, deferral: Deferral) -> Flow {
+        let flow = deferral.flow();
+        self.deferral.replace(Some(deferral));
+        flow
+    }
+
+    pub(crate) fn take_deferral(&self) -> Option<Deferral> {
+        self.deferral.take()
+    }
+
+    pub(crate) fn has_deferral(&self, is_such: fn(&Deferral) -> bool) -> bool {
+        self.deferral.borrow().as_ref().is_some_and(is_such)
+    }
+
+    pub(crate) fn stepper(&mut self) -> Option<&mut Stepper> {
+        match &mut self.progress {
+            Some(Progress::Keys(keys)) => Some(&mut keys.stepper),
+            Some(Progress::Search(search)) => Some(&mut search.stepper),
+            Some(Progress::Blocked(_)) | None => None,
+        }
+    }
+
     pub(crate) fn search(&self) -> Option<&Search> {
         if let Some(Progress::Search(search)) = &self.progress { Some(search) } else { None }
     }

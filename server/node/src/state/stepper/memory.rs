@@ -1,4 +1,4 @@
-//! The memory of a query's result. It is part of the client's reservation, which lasts until the reply is sent.
+//! The memory of a result that is built in steps. It is part of the client's reservation, which lasts until the reply is sent.
 
 use std::cell::Cell;
 use std::task::{Poll, Waker, ready};
