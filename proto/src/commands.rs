@@ -44,7 +44,7 @@ mod string;
 mod syntax;
 mod transaction;
 
-pub use flags::{Acl, Flags};
+pub use flags::{Acl, Flags, Traits};
 pub use handler::{DataCommand, Handler, KeyspaceCommand, NodeCommand, ScriptCommand, TransactionCommand};
 pub use key_spec::{
     BeginSearch, FindKeys, KeyError, KeyFlags, KeyPositions, KeySpec, actual_flags, keys, stream_keys,
@@ -100,6 +100,8 @@ pub struct CommandSpec {
     pub arity: i8,
     /// Its flags.
     pub flags: Flags,
+    /// What only the server needs to know of it.
+    pub traits: Traits,
     /// Its ACL categories.
     pub acl: Acl,
     /// Where its keys stand.
@@ -132,6 +134,15 @@ impl CommandSpec {
     #[inline]
     pub fn index(&self) -> u16 {
         self.handler.index()
+    }
+
+    /// Whether it may run again after it has begun its reply. A query has advanced its cursor by then.
+    #[inline]
+    pub fn is_repeatable(&self) -> bool {
+        let reads_keys = matches!(self.handler, Handler::Data(_) | Handler::Keyspace(_))
+            && self.flags.contains(Flags::READONLY)
+            && self.group != Group::Search;
+        reads_keys || self.traits.contains(Traits::REPORT)
     }
 
     /// Whether a request of that many arguments, names included, has the right number of them.

@@ -32,6 +32,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout [<COUNT count | EXACTLY exactly> <OBO | BULK>]")
         .about("Moves elements from an end of a list to an end of another, or waits for enough of them."),
     list("blmpop", DataCommand::BLMPop, -5)
+        .large_reply()
         .flags(&[WRITE, BLOCKING, MOVABLEKEYS])
         .keys(&[counted_keys(2, TAKES)])
         .since("7.0.0")
@@ -39,6 +40,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]")
         .about("Removes and returns elements from an end of the first list that is there, or waits for one."),
     list("blpop", DataCommand::BLPop, -3)
+        .large_reply()
         .flags(&[WRITE, BLOCKING])
         .keys(&[keys_but_last_from(1, TAKES)])
         .since("2.0.0")
@@ -47,6 +49,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key [key ...] timeout")
         .about("Removes and returns the head of the first list that is there, or waits for one."),
     list("brpop", DataCommand::BRPop, -3)
+        .large_reply()
         .flags(&[WRITE, BLOCKING])
         .keys(&[keys_but_last_from(1, TAKES)])
         .since("2.0.0")
@@ -55,6 +58,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key [key ...] timeout")
         .about("Removes and returns the tail of the first list that is there, or waits for one."),
     list("brpoplpush", DataCommand::BRPopLPush, 4)
+        .large_reply()
         .flags(&[WRITE, DENYOOM, BLOCKING])
         .keys(&[key(1, TAKES), key(2, INSERTS)])
         .since("2.2.0")
@@ -64,6 +68,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("source destination timeout")
         .about("Moves the tail of a list to the head of another, or waits for one."),
     sorted_set("bzmpop", DataCommand::BZMPop, -5)
+        .large_reply()
         .flags(&[WRITE, BLOCKING, MOVABLEKEYS])
         .keys(&[counted_keys(2, TAKES)])
         .since("7.0.0")
@@ -71,6 +76,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("timeout numkeys key [key ...] <MIN | MAX> [COUNT count]")
         .about("Removes and returns members at one end of the first sorted set that is there, or waits for one."),
     sorted_set("bzpopmax", DataCommand::BZPopMax, -3)
+        .large_reply()
         .flags(&[WRITE, FAST, BLOCKING])
         .keys(&[keys_but_last_from(1, TAKES)])
         .since("5.0.0")
@@ -79,6 +85,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key [key ...] timeout")
         .about("Removes and returns the highest member of the first sorted set that is there, or waits for one."),
     sorted_set("bzpopmin", DataCommand::BZPopMin, -3)
+        .large_reply()
         .flags(&[WRITE, FAST, BLOCKING])
         .keys(&[keys_but_last_from(1, TAKES)])
         .since("5.0.0")

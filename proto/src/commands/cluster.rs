@@ -78,6 +78,7 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .syntax("node-id")
         .about("Counts the nodes that report a node as failing."),
     node("countkeysinslot", NodeCommand::ClusterCountKeysInSlot, 3)
+        .report()
         .flags(&[STALE])
         .since("3.0.0")
         .cost("O(1)")
@@ -119,6 +120,7 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .syntax("node-id")
         .about("Removes a node from the cluster."),
     node("getkeysinslot", NodeCommand::ClusterGetKeysInSlot, 4)
+        .report()
         .flags(&[STALE])
         .since("3.0.0")
         .cost("O(N), N the number of keys asked for")
@@ -259,6 +261,7 @@ const CLUSTER_SUBCOMMANDS: &[CommandSpec] = &[
         .syntax("node-id")
         .about("Describes the replicas of a primary; the old name of CLUSTER REPLICAS."),
     node("slot-stats", NodeCommand::ClusterSlotStats, -4)
+        .report()
         .flags(&[STALE, LOADING])
         .since("7.2.0")
         .cost("O(N log N), N the number of slots")

@@ -55,6 +55,17 @@ bitflags! {
 }
 
 bitflags! {
+    /// How the server schedules a command. Clients are not told.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct Traits: u8 {
+        /// Looks into many slots and changes nothing.
+        const REPORT = 1 << 0;
+        /// Given a count, it may have a large reply although it writes.
+        const LARGE_REPLY = 1 << 1;
+    }
+}
+
+bitflags! {
     /// The ACL categories a command is in, beside those its flags imply.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Acl: u32 {

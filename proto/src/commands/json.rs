@@ -38,6 +38,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key [path]")
         .about("Returns the lengths of JSON arrays."),
     json("json.arrpop", DataCommand::JsonArrPop, -2)
+        .large_reply()
         .flags(&[WRITE])
         .keys(&[key(1, TAKES)])
         .cost("O(M + N), M the values that the path visits, N the size of the arrays")

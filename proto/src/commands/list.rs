@@ -56,6 +56,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .about("Moves elements from an end of a list to an end of another and returns them."),
     data("lmpop", DataCommand::LMPop, -4)
+        .large_reply()
         .flags(&[WRITE, MOVABLEKEYS])
         .acl(Acl::LIST)
         .keys(&[counted_keys(1, TAKES)])
@@ -64,6 +65,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("numkeys key [key ...] <LEFT | RIGHT> [COUNT count]")
         .about("Removes and returns elements from an end of the first list that is there."),
     data("lpop", DataCommand::LPop, -2)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .acl(Acl::LIST)
         .keys(&[key(1, TAKES)])
@@ -131,6 +133,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key start stop")
         .about("Removes all elements of a list but a range."),
     data("rpop", DataCommand::RPop, -2)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .acl(Acl::LIST)
         .keys(&[key(1, TAKES)])
@@ -140,6 +143,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key [count]")
         .about("Removes and returns elements from the tail of a list."),
     data("rpoplpush", DataCommand::RPopLPush, 3)
+        .large_reply()
         .flags(&[WRITE, DENYOOM])
         .acl(Acl::LIST)
         .keys(&[key(1, TAKES), key(2, INSERTS)])

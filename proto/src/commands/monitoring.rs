@@ -132,7 +132,7 @@ const MEMORY_SUBCOMMANDS: &[CommandSpec] = &[
         .cost("O(N) where N is the number of keys")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .about("Gives unused memory back to the system."),
-    memory("stats", NodeCommand::MemoryStats).about("Returns figures of the server's memory."),
+    memory("stats", NodeCommand::MemoryStats).report().about("Returns figures of the server's memory."),
     row("usage", Handler::Data(DataCommand::MemoryUsage), -3, Group::Server)
         .flags(&[READONLY])
         .since("4.0.0")

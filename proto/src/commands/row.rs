@@ -5,6 +5,7 @@
 
 use super::{
     Acl, BeginSearch, CommandSpec, Deprecation, FindKeys, Flags, Group, Handler, KeyFlags, KeySpec, Routing,
+    Traits,
 };
 
 pub(super) const WRITE: Flags = Flags::WRITE;
@@ -58,6 +59,7 @@ pub(super) const fn row(name: &'static str, handler: Handler, arity: i8, group: 
         handler,
         arity,
         flags: Flags::empty(),
+        traits: Traits::empty(),
         acl: Acl::empty(),
         keys: &[],
         routing: Routing::Keys,
@@ -154,6 +156,14 @@ impl CommandSpec {
             i += 1;
         }
         self
+    }
+
+    pub(super) const fn report(self) -> Self {
+        Self { traits: self.traits.union(Traits::REPORT), ..self }
+    }
+
+    pub(super) const fn large_reply(self) -> Self {
+        Self { traits: self.traits.union(Traits::LARGE_REPLY), ..self }
     }
 
     pub(super) const fn routing(self, routing: Routing) -> Self {

@@ -66,6 +66,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("[ASYNC | SYNC]")
         .about("Deletes the keys of the database."),
     node("info", NodeCommand::Info, -1)
+        .report()
         .flags(&[LOADING, STALE])
         .acl(Acl::DANGEROUS)
         .since("1.0.0")

@@ -115,6 +115,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("source destination member")
         .about("Moves a member from one set to another."),
     data("spop", DataCommand::SPop, -2)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .acl(Acl::SET)
         .keys(&[key(1, TAKES)])

@@ -96,6 +96,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key min max")
         .about("Counts the members in a lexicographic range."),
     data("zmpop", DataCommand::ZMPop, -4)
+        .large_reply()
         .flags(&[WRITE, MOVABLEKEYS])
         .acl(Acl::SORTEDSET)
         .keys(&[counted_keys(1, TAKES)])
@@ -112,6 +113,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key member [member ...]")
         .about("Returns the scores of members."),
     data("zpopmax", DataCommand::ZPopMax, -2)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .acl(Acl::SORTEDSET)
         .keys(&[key(1, TAKES)])
@@ -120,6 +122,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key [count]")
         .about("Removes and returns the members of the highest scores."),
     data("zpopmin", DataCommand::ZPopMin, -2)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .acl(Acl::SORTEDSET)
         .keys(&[key(1, TAKES)])

@@ -48,6 +48,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .about("Adds an entry to a stream, and returns its ID."),
     data("xautoclaim", DataCommand::XAutoClaim, -6)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .keys(&[key(1, DELETES)])
         .since("6.2.0")
@@ -70,6 +71,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("key pid iid id")
         .about("Marks an entry as a producer's idempotent message."),
     data("xclaim", DataCommand::XClaim, -6)
+        .large_reply()
         .flags(&[WRITE, FAST])
         .keys(&[key(1, UPDATES)])
         .cost("O(N), N the number of IDs")
@@ -135,6 +137,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .syntax("[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] <STREAMS key [key ...] id [id ...]>")
         .about("Returns the entries of streams behind some IDs, or waits for one."),
     data("xreadgroup", DataCommand::XReadGroup, -7)
+        .large_reply()
         .flags(&[WRITE, BLOCKING, MOVABLEKEYS])
         .keys(&[half_after("STREAMS", 4, READS)])
         .cost("O(N), N the number of entries returned")

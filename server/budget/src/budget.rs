@@ -110,6 +110,8 @@ pub struct Budget<P> {
     plan: Plan,
     accounts: [AtomicU64; Account::Arriving as usize + 1],
     pub(crate) reservations: Reservations,
+    /// Held while a thread takes free memory, so that two never count on the same.
+    pub(crate) promising: Mutex<()>,
     /// The largest recent demand of a replica, and when it ends.
     replica_demand: (Published, Mutex<Duration>),
     /// The last measurement.
@@ -138,6 +140,7 @@ impl<P: Process> Budget<P> {
             },
             accounts: [const { AtomicU64::new(0) }; _],
             reservations: Reservations::new(),
+            promising: Mutex::new(()),
             replica_demand: (Published::new(0), Mutex::new(Duration::ZERO)),
             resident: Published::new(0),
             has_nothing_to_evict: AtomicBool::new(false),

@@ -7,6 +7,7 @@
 mod budget;
 mod controller;
 mod limits;
+mod request;
 mod reservation;
 #[cfg(test)]
 mod tests;
@@ -14,4 +15,5 @@ mod tests;
 pub use budget::{Account, BacklogSize, Budget, HISTORY_MIN, Process};
 pub use controller::{Admission, DataState, Event, ProcessState, Report};
 pub use limits::{LARGE, Limits, RESERVED_FROM, STALL_TIMEOUT, Share, UNLIMITED};
+pub use request::{BLOCK_TIMEOUT, Demand, EVICTION_TIMEOUT, OnShortage, RequestMemory, Shortage, Thread};
 pub use reservation::{Lane, Load, Reservation};

@@ -25,6 +25,7 @@ enum Workload {
 #[derive(Debug, Default)]
 struct Heap {
     allocated: Cell<u64>,
+    promised: Cell<u64>,
     idle: Cell<u64>,
     sparse: Cell<u64>,
     fixed: Cell<u64>,
@@ -50,7 +51,7 @@ impl Process for Heap {
     }
 
     fn promised(&self) -> u64 {
-        0
+        self.promised.get()
     }
 
     fn resident(&self) -> u64 {
@@ -90,6 +91,7 @@ impl Model {
 
     fn allocate(&self, bytes: u64) {
         self.process.allocated.update(|all| all + bytes);
+        self.process.promised.update(|promised| promised.saturating_sub(bytes));
         self.process.idle.update(|idle| idle.saturating_sub(bytes));
         assert!(self.process.resident() <= self.limits().process, "{self:?}");
     }
@@ -199,6 +201,109 @@ impl Drop for Request<'_> {
     }
 }
 
+/// A thread during one attempt of a request.
+struct Attempt<'m> {
+    model: &'m Model,
+    growth: u64,
+}
+
+impl Thread for Attempt<'_> {
+    fn promised(&self) -> usize {
+        self.model.process.promised.get() as usize
+    }
+
+    fn set_promised(&mut self, bytes: usize) {
+        self.model.process.promised.set(bytes as u64);
+    }
+
+    fn growth(&self) -> isize {
+        self.growth as isize
+    }
+
+    fn system_has(&self, _bytes: usize) -> bool {
+        true
+    }
+
+    fn evict(&mut self, _has_written: bool) -> bool {
+        self.model.evict(MIB);
+        self.model.limits().evicts
+    }
+
+    fn pause(&mut self) {
+        self.model.work();
+    }
+
+    fn now(&self) -> Duration {
+        self.model.now()
+    }
+}
+
+impl Attempt<'_> {
+    /// Grows a buffer to `size` in the steps of a reply. Returns false if a step is refused.
+    fn grow(&mut self, memory: &mut RequestMemory<'_, Heap>, size: u64, on_shortage: OnShortage) -> bool {
+        while self.growth < size {
+            let more = (self.growth / 4).max(MIB).min(size - self.growth);
+            if memory.reserve(more.max(MIB) as usize, on_shortage, self).is_err() {
+                return false;
+            }
+            self.model.replace(Account::Buffers, 0, more);
+            self.model.allocate(more);
+            self.growth += more;
+        }
+        true
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.set_promised(0);
+        self.model.replace(Account::Buffers, self.growth, 0);
+        self.model.free(self.growth, Workload::Uniform);
+    }
+}
+
+/// A read with a long reply, which runs again after each shortage.
+struct Read<'m> {
+    model: &'m Model,
+    memory: RequestMemory<'m, Heap>,
+    reservation: Reservation<'m, Heap>,
+    size: u64,
+}
+
+impl<'m> Read<'m> {
+    fn new(model: &'m Model, size: u64) -> Self {
+        Self { model, memory: RequestMemory::new(model), reservation: model.reservation(Lane::Client), size }
+    }
+
+    fn advance(&mut self) -> Admission {
+        let now = self.model.now();
+        if let Demand::Asked(bytes) = self.memory.demand() {
+            let outcome = match self.reservation.poll(0, bytes as u64, now, Waker::noop()) {
+                Admission::Run => Demand::Granted(bytes),
+                Admission::Wait => return Admission::Wait,
+                Admission::Refuse => Demand::Refused,
+            };
+            self.reservation.spend(bytes as u64);
+            self.memory.set_demand(outcome, now);
+        }
+        let mut attempt = Attempt { model: self.model, growth: 0 };
+        self.memory.begin_attempt(&mut attempt);
+        if attempt.grow(&mut self.memory, self.size, OnShortage::Retry) {
+            return Admission::Run;
+        }
+        let shortage = self.memory.take_shortage().expect("a refusal leaves its shortage");
+        let retries = self.memory.plan_retry(shortage, Some(attempt.growth as usize), now);
+        if retries { Admission::Wait } else { Admission::Refuse }
+    }
+}
+
+/// Runs a script that has written, and so blocks its thread. Returns whether it got its memory.
+fn run_script(model: &Model, size: u64) -> bool {
+    let mut memory = RequestMemory::new(model);
+    memory.note_write();
+    Attempt { model, growth: 0 }.grow(&mut memory, size, OnShortage::Evict)
+}
+
 #[test]
 fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
     for seed in 0..100 {
@@ -207,6 +312,7 @@ fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
         let evicts = seed % 4 > 0;
         let model = Model::with_limit(limit, evicts);
         let mut requests = Vec::new();
+        let mut reads = Vec::new();
         let mut waited = 0;
         for step in 0..9000 {
             if step % 500 == 0 && step < 6000 {
@@ -219,7 +325,22 @@ fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
                     let most = if random(rng, 8) == 0 { limit / 3 } else { limit / 10 };
                     requests.push(Request::new(&model, 1 + random(rng, most)));
                 }
+                for _ in 0..random(rng, 4) {
+                    reads.push(Read::new(&model, 1 + random(rng, limit / 10)));
+                }
             }
+            if evicts && step < 6000 && random(rng, 400) == 0 {
+                let has_finished = run_script(&model, 1 + random(rng, limit / 10));
+                assert!(has_finished, "seed {seed}: a script stops halfway: {model:?}");
+            }
+            reads.retain_mut(|read| {
+                let admission = read.advance();
+                assert!(
+                    admission != Admission::Refuse || !evicts,
+                    "seed {seed}: a read is refused: {model:?}"
+                );
+                admission == Admission::Wait
+            });
             requests.retain_mut(|request| {
                 let is_done = request.held == request.size && random(rng, 10) == 0;
                 let is_refused = request.grow(request.held.max(WRITE)) == Admission::Refuse;
@@ -251,7 +372,8 @@ fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
             );
         }
         assert!(requests.is_empty() || !evicts, "seed {seed}: a request waits without end: {model:?}");
-        drop(requests);
+        assert!(reads.is_empty(), "seed {seed}: a read waits without end: {model:?}");
+        drop((requests, reads));
         assert_eq!((model.reservations.size.get(), model.reservations.wanted.get()), (0, 0));
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod locked;
 pub(crate) mod locking;
 pub(crate) mod observer;
 mod random;
+pub(crate) mod report;
 pub(crate) mod snapshot;
 pub(crate) mod standstill;
 
@@ -32,6 +33,7 @@ use crate::engine::standstill::{Reach, Seat, Turns};
 use crate::store::context::Context;
 use crate::store::database::Databases;
 use crate::store::effect::Effect;
+use crate::store::mark::OnBusy;
 use crate::store::module_tuning::ModuleTuning;
 use crate::store::reclaim::Debt;
 use crate::store::shared::KeyHash;
@@ -317,13 +319,12 @@ impl Engine {
 
     /// How many keys a slot has, as CLUSTER COUNTKEYSINSLOT counts them: those past their deadline too.
     pub fn count_keys_in_slot(&self, db: usize, slot: Slot) -> usize {
-        self.lock_to_report(Place { db, slot }).map_or(0, |data| data.len())
+        self.report(OnBusy::Wait).count_keys_in_slot(db, slot)
     }
 
     /// Up to `count` keys of a slot.
     pub fn keys_in_slot(&self, db: usize, slot: Slot, count: usize) -> Vec<Vec<u8>> {
-        let Some(data) = self.lock_to_report(Place { db, slot }) else { return Vec::new() };
-        data.iter().take(count).map(|entry| entry.key().to_vec()).collect()
+        self.report(OnBusy::Wait).keys_in_slot(db, slot, count)
     }
 
     /// Whether commands run on a slot now.
@@ -333,9 +334,7 @@ impl Engine {
 
     /// A slot's data, locked, unless its gate is shut or its database was never used. One that is shut is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
-        self.databases.existing(db).filter(|_| !self.databases.is_shut(slot))?;
-        let guard = self.lock_to_look(Place { db, slot })?;
-        (guard.gate == Gate::Open).then_some(guard)
+        self.report(OnBusy::Wait).open_slot(db, slot)
     }
 
     /// The open slots of a database that may have keys, one after the other, each locked while it is looked at.
@@ -435,22 +434,12 @@ impl Engine {
 
     /// How many hashes of a database have fields that expire. It looks into every slot with keys.
     pub fn expiring_hashes(&self, db: usize) -> usize {
-        self.slots(db).map(|(_, slot)| slot.timed() - slot.expiring()).sum()
+        self.report(OnBusy::Wait).expiring_hashes(db)
     }
 
     /// A database in numbers, but for its slots whose gate is shut. Walks them: for INFO, not for every command.
     pub fn database_stats(&self, db: usize, now: Timestamp) -> DatabaseStats {
-        let mut stats = DatabaseStats::default();
-        let mut left: u128 = 0;
-        for (_, slot) in self.slots(db) {
-            stats.keys += slot.len();
-            stats.expires += slot.expiring();
-            stats.table_bytes += slot.table_bytes();
-            left += u128::from(slot.time_left(now));
-        }
-        let average = left.checked_div(stats.expires as u128).unwrap_or(0);
-        stats.avg_ttl = u64::try_from(average).unwrap_or(u64::MAX);
-        stats
+        self.report(OnBusy::Wait).database_stats(db, now)
     }
 }
 

@@ -17,6 +17,7 @@ use nuthatch_proto::slot::Slot;
 use crate::base::error::CommandError;
 use crate::command::{self, cluster_scan, keyspace};
 use crate::engine::locked::LockedSlots;
+use crate::engine::report::Report;
 use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
@@ -98,12 +99,14 @@ impl Engine {
 
 /// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
 /// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
-pub fn wants_moment(engine: &Engine, db: usize, command: KeyspaceCommand) -> bool {
-    propagation::changes(command) && engine.is_followed() || keyspace::is_momentary(engine, db, command)
+pub fn wants_moment(report: &Report<'_>, db: usize, command: KeyspaceCommand) -> bool {
+    propagation::changes(command) && report.engine.is_followed()
+        || keyspace::is_momentary(report, db, command)
 }
 
 /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
-/// [wants a moment](wants_moment) is to be run while no other thread has a turn.
+/// [wants a moment](wants_moment) is to be run while no other thread has a turn. If the context has a conflict
+/// afterwards, the reply lacks a busy slot.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the node runs the search commands")]
 pub fn execute_keyspace(
     engine: &Engine,
@@ -119,17 +122,19 @@ pub fn execute_keyspace(
         cx.sink().begin(db, Running::Keyspace(command, args));
     }
     cx.note_read(None);
+    let report = &engine.report(cx.on_busy);
     let ran = match command {
-        KeyspaceCommand::DbSize => keyspace::dbsize(engine, db, reply),
+        KeyspaceCommand::DbSize => keyspace::dbsize(report, db, reply),
         KeyspaceCommand::FlushAll => keyspace::flushall(engine, cx, args, reply),
         KeyspaceCommand::FlushDb => keyspace::flushdb(engine, cx, db, args, reply),
         KeyspaceCommand::Keys => keyspace::keys(engine, cx, db, args, reply),
-        KeyspaceCommand::RandomKey => keyspace::randomkey(engine, cx, db, reply),
-        KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(engine, cx, db, args, reply),
-        KeyspaceCommand::Scan => keyspace::scan(engine, cx, db, args, reply),
+        KeyspaceCommand::RandomKey => keyspace::randomkey(report, cx, db, reply),
+        KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(report, cx, db, args, reply),
+        KeyspaceCommand::Scan => keyspace::scan(report, cx, db, args, reply),
         KeyspaceCommand::SwapDb => swap::swapdb(engine, cx, args, reply),
         _ => Err(CommandError::Other("ERR Search indexes are not imported. Create them with FT.CREATE")),
     };
+    cx.conflict = report.check().err();
     cx.note_read(None);
     if heard {
         cx.sink().done(ran.is_ok());

@@ -17,6 +17,7 @@ pub use crate::base::switch_point;
 pub use crate::command::keyspace::KeysProgress;
 pub use crate::engine::documents::Documents;
 pub use crate::engine::indexes::{SkippedIndexes, check_paths};
+pub use crate::engine::report::Report;
 pub use crate::engine::snapshot::{PartSink, SnapshotBacklog, Unsaved};
 pub use crate::execute::propagation::{Unit, write_saved_key};
 pub use crate::execute::reservation::reserve_for;

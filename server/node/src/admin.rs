@@ -36,6 +36,7 @@ mod slowlog;
 pub(crate) mod tracking;
 pub(crate) mod wait;
 
+use nuthatch_engine::internal::{OnBusy, Report};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -70,6 +71,8 @@ pub(crate) struct Call<'a> {
     pub(crate) session: &'a mut Session,
     pub(crate) now: Timestamp,
     pub(crate) args: Args<'a>,
+    /// For the figures of many slots.
+    pub(crate) report: &'a Report<'a>,
 }
 
 /// Runs a command, or says that it has to wait.
@@ -294,7 +297,13 @@ fn read(query: Query, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match call.node.cluster.as_ref().filter(|_| !call.node.looks_standalone_to(&call.session.client)) {
         Some(handle) => {
             let is_tls = call.session.client.addr.is_tls();
-            let call = cluster::Call { handle, node: call.node, args: call.args, db: call.session.db };
+            let call = cluster::Call {
+                handle,
+                node: call.node,
+                args: call.args,
+                db: call.session.db,
+                report: call.report,
+            };
             cluster::read(query, call, is_tls, reply);
         }
         None => reply.error(NO_CLUSTER),
@@ -305,7 +314,13 @@ fn read(query: Query, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
 /// Whether the keys of a slot are on their way to another node.
 fn is_leaving(call: &Call<'_>) -> bool {
     let Some(handle) = &call.node.cluster else { return false };
-    cluster::is_leaving(cluster::Call { handle, node: call.node, args: call.args, db: call.session.db })
+    cluster::is_leaving(cluster::Call {
+        handle,
+        node: call.node,
+        args: call.args,
+        db: call.session.db,
+        report: call.report,
+    })
 }
 
 /// CLUSTER's changes wait for the metadata group.
@@ -327,7 +342,9 @@ fn defer_change(change: Change, session: &Session) -> Flow {
         if may_be_repeat && cluster::settings::is_repeat(handle, args).await {
             reply.ok();
         } else {
-            cluster::change(change, cluster::Call { handle, node, args, db: session.db }, &mut reply).await;
+            let report = &node.engine.report(OnBusy::Wait);
+            cluster::change(change, cluster::Call { handle, node, args, db: session.db, report }, &mut reply)
+                .await;
         }
         Flow::Done
     })

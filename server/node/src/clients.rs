@@ -35,6 +35,7 @@ pub(crate) use self::listener::{Forwarded, ListenerKind};
 use self::pubsub::Subscriptions;
 use self::pushes::{Class, OutputLimits, Pushes, Take};
 pub(crate) use self::registry::Clients;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::{BUDGET, Exempt};
 use crate::sys::{clock, headroom};
 use crate::telemetry::counters::Counter;
@@ -552,7 +553,11 @@ impl Client {
     fn make_room(&self, bytes: usize) -> (headroom::Scope, Option<Exempt>) {
         let reserved = headroom::scope();
         // A replica's copy was admitted with the write.
-        let fits = if self.is_follower() { headroom::can_take(bytes) } else { headroom::wait_briefly(bytes) };
+        let fits = if self.is_follower() {
+            headroom::reserve(bytes, OnShortage::Exceed).is_ok()
+        } else {
+            headroom::reserve(bytes, headroom::SHORT_WAIT).is_ok()
+        };
         if !fits {
             self.disconnect(Limit::ProcessMemory);
         }

@@ -8,7 +8,6 @@ pub(crate) mod failover;
 pub(crate) mod freshness;
 pub(crate) mod keys;
 pub(crate) mod libraries;
-pub(crate) mod memory_wait;
 pub(crate) mod proxy;
 pub(crate) mod queue;
 pub(crate) mod redirect;

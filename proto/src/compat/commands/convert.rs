@@ -131,6 +131,7 @@ pub fn current_spec(spec: &CommandSpec) -> current::CommandSpec {
         flags: spec.flags & Flags::all(),
         group: spec.group.current(),
         routing: Routing::Keys,
+        traits: current::Traits::empty(),
         subcommands: &[],
         name: spec.name,
         arity: spec.arity,

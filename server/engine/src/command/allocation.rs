@@ -21,7 +21,11 @@ pub(super) const NO_MEMORY: CommandError =
 pub(super) fn admit(cx: &Context<'_>, bytes: usize) -> Handled {
     // A command from the primary has already run there.
     let fits = bytes < LARGE || (cx.can_allocate)(bytes.saturating_mul(2)) || cx.sees_expired;
-    if fits { Ok(()) } else { Err(NO_MEMORY) }
+    if fits {
+        return Ok(());
+    }
+    cx.lacks_memory.set(true);
+    Err(NO_MEMORY)
 }
 
 /// The same for a string that is about to be written up to `len`.

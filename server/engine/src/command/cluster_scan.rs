@@ -12,7 +12,7 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use super::keyspace::scan_slot;
 use super::scan::{Page, ScanOptions, Scanned};
 use super::{CommandError, Handled};
-use crate::engine::Engine;
+use crate::engine::report::Report;
 use crate::store::context::Context;
 use crate::store::slot::Place;
 use crate::store::table::CURSOR_BITS;
@@ -51,12 +51,13 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
 }
 
 pub(crate) fn cluster_scan(
-    engine: &Engine,
+    report: &Report<'_>,
     cx: &mut Context<'_>,
     db: usize,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
+    let engine = report.engine;
     if !engine.in_cluster() {
         return Err(CommandError::Other("ERR This instance has cluster support disabled"));
     }
@@ -84,7 +85,7 @@ pub(crate) fn cluster_scan(
     let mut page = Page::new(&options, reply);
     while !page.is_full() {
         // The client takes a slot that is served elsewhere to its owner.
-        bucket = match scan_slot(engine, cx, Place { db, slot }, bucket, &mut page, &options) {
+        bucket = match scan_slot(report, cx, Place { db, slot }, bucket, &mut page, &options) {
             Some(bucket) => bucket,
             None => break,
         };

@@ -16,6 +16,7 @@ use super::{CommandError, Handled};
 use crate::base::rng::Rng;
 use crate::base::work;
 use crate::engine::Engine;
+use crate::engine::report::Report;
 use crate::store::context::Context;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::mark::{Conflict, OnBusy};
@@ -32,20 +33,20 @@ const SLOT_DRAWS: usize = 16;
 
 /// Whether a command is to see or change the whole database at one moment.
 #[expect(clippy::wildcard_enum_match_arm, reason = "few commands need it")]
-pub(crate) fn is_momentary(engine: &Engine, db: usize, command: KeyspaceCommand) -> bool {
+pub(crate) fn is_momentary(report: &Report<'_>, db: usize, command: KeyspaceCommand) -> bool {
     match command {
         KeyspaceCommand::FlushDb | KeyspaceCommand::FlushAll => true,
         KeyspaceCommand::DbSize | KeyspaceCommand::Keys => {
-            engine.hash().occupied.count() <= FEW_SLOTS
-                && engine.slots(db).map(|(_, slot)| slot.len()).sum::<usize>() <= FEW
+            report.engine.hash().occupied.count() <= FEW_SLOTS
+                && report.slots(db).map(|(_, slot)| slot.len()).sum::<usize>() <= FEW
         }
         // SWAPDB locks all slots by itself. Of the others, one call says little of the next.
         _ => false,
     }
 }
 
-pub(crate) fn dbsize(engine: &Engine, db: usize, reply: &mut ReplyWriter<'_>) -> Handled {
-    reply.count(engine.slots(db).map(|(_, slot)| slot.len()).sum());
+pub(crate) fn dbsize(report: &Report<'_>, db: usize, reply: &mut ReplyWriter<'_>) -> Handled {
+    reply.count(report.slots(db).map(|(_, slot)| slot.len()).sum());
     Ok(())
 }
 
@@ -154,15 +155,16 @@ fn alive(entry: &Entry, cx: &Context<'_>) -> bool {
 }
 
 pub(crate) fn randomkey(
-    engine: &Engine,
+    report: &Report<'_>,
     cx: &mut Context<'_>,
     db: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (now, dice, mut rng) = (cx.now, cx.rng.next_u64(), Rng::new(cx.rng.next_u64()));
-    let drawn = (0..SLOT_DRAWS).map_while(|_| engine.random_slot(db, now, &mut rng));
+    let engine = report.engine;
+    let drawn = (0..SLOT_DRAWS).map_while(|_| report.random_slot(db, now, &mut rng));
     for slot in drawn.chain(engine.hash().occupied.from(0)) {
-        let Some(mut guard) = engine.open_slot(db, slot) else { continue };
+        let Some(mut guard) = report.open_slot(db, slot) else { continue };
         if let Some(entry) = guard.random(dice, |entry| alive(entry, cx)) {
             reply.bulk(entry.key());
             return Ok(());
@@ -208,7 +210,7 @@ const _: () = assert!(CURSOR_BITS + Cursor::SLOT_BITS <= f64::MANTISSA_DIGITS);
 /// Goes on until it has looked at as many keys as were asked for. Empty slots are passed over without limit, as there
 /// are only so many: a small database is returned whole, as by Redis.
 pub(crate) fn scan(
-    engine: &Engine,
+    report: &Report<'_>,
     cx: &mut Context<'_>,
     db: usize,
     args: Args<'_>,
@@ -218,7 +220,7 @@ pub(crate) fn scan(
     let options = ScanOptions::parse(args.skip(2), Scanned::Keys)?;
     let mut page = Page::new(&options, reply);
     while !page.is_full() {
-        let Some(slot) = engine.hash().occupied.from(cursor.slot).next() else {
+        let Some(slot) = report.engine.hash().occupied.from(cursor.slot).next() else {
             cursor.slot = usize::from(SLOT_COUNT);
             break;
         };
@@ -226,7 +228,7 @@ pub(crate) fn scan(
             cursor = Cursor { slot: slot.index(), bucket: 0 };
         }
         cursor.bucket =
-            scan_slot(engine, cx, Place { db, slot }, cursor.bucket, &mut page, &options).unwrap_or(0);
+            scan_slot(report, cx, Place { db, slot }, cursor.bucket, &mut page, &options).unwrap_or(0);
         if cursor.bucket == 0 {
             cursor.slot += 1;
         }
@@ -240,14 +242,14 @@ pub(crate) fn scan(
 
 /// Fills the page from one slot. Returns the next bucket, 0 at the slot's end; `None` if the slot is not served.
 pub(super) fn scan_slot(
-    engine: &Engine,
+    report: &Report<'_>,
     cx: &mut Context<'_>,
     place: Place,
     mut bucket: u64,
     page: &mut Page<'_, '_>,
     options: &ScanOptions<'_>,
 ) -> Option<u64> {
-    let mut slot = engine.open_slot(place.db, place.slot)?;
+    let mut slot = report.open_slot(place.db, place.slot)?;
     let of_kind = |entry: &Entry| options.kind.is_none_or(|kind| is(kind, entry.type_name()));
     let mut dead = Vec::new();
     loop {
@@ -258,7 +260,7 @@ pub(super) fn scan_slot(
                 page.write(Item::Bytes(entry.key()));
             }
         });
-        engine.expire_seen(cx, place, &mut slot, &dead);
+        report.engine.expire_seen(cx, place, &mut slot, &dead);
         dead.clear();
         if bucket == 0 || page.is_full() {
             return Some(bucket);

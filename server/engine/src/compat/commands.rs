@@ -35,7 +35,7 @@ impl Engine {
     /// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
     /// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
     pub fn wants_moment(&self, db: usize, command: KeyspaceCommand) -> bool {
-        wants_moment(self, db, current_keyspace(command))
+        wants_moment(&self.report(crate::store::mark::OnBusy::Wait), db, current_keyspace(command))
     }
 
     /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that

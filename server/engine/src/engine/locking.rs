@@ -1,6 +1,5 @@
 //! Locks slots in ascending order, respecting gates and the reservations of scripts (`execute::reservation`).
 
-use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use nuthatch_proto::slot::Slot;
@@ -13,18 +12,6 @@ use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark, OnBusy};
 use crate::store::slot::Place;
-
-/// How this thread locks the slots that it only reports on.
-#[derive(Clone, Copy)]
-enum Reporting {
-    Blocking,
-    /// Within [`Engine::report`].
-    Complete,
-    /// There, after it has left out this slot.
-    Incomplete(Place),
-}
-
-thread_local!(static REPORTING: Cell<Reporting> = const { Cell::new(Reporting::Blocking) });
 
 /// Removes a client from a slot's watchers or waiters.
 type Cleanup = Box<dyn FnOnce(&mut Attention) + Send>;
@@ -99,41 +86,8 @@ impl Engine {
         self.reservations.dirty_reads.load(Ordering::Relaxed)
     }
 
-    /// Locks a slot to look at its keys, even if a script keeps it reserved.
-    pub(crate) fn lock_to_look(&self, place: Place) -> Option<Guard<'_>> {
-        let slot = self.lock_to_report(place)?;
-        if !slot.mark.is_free() {
-            self.reservations.dirty_reads.fetch_add(1, Ordering::Relaxed);
-        }
-        Some(slot)
-    }
-
-    /// Runs a report on many slots, such as DBSIZE or INFO. It must be safe to repeat.
-    #[doc(hidden)]
-    pub fn report<R>(&self, on_busy: OnBusy, report: impl FnOnce() -> R) -> Result<R, Conflict> {
-        if on_busy == OnBusy::Wait {
-            return Ok(report());
-        }
-        let outer = REPORTING.replace(Reporting::Complete);
-        let result = report();
-        match REPORTING.replace(outer) {
-            Reporting::Blocking | Reporting::Complete => Ok(result),
-            Reporting::Incomplete(place) => Err(Conflict(Cause::Slot(place))),
-        }
-    }
-
-    /// None if the database was never used, or if [`Self::report`] is going to fail.
-    pub(crate) fn lock_to_report(&self, place: Place) -> Option<Guard<'_>> {
-        let cell = self.existing_slot(place)?;
-        let slot = match REPORTING.get() {
-            Reporting::Blocking => Some(cell.lock()),
-            Reporting::Complete => cell.lock_unless_busy(),
-            Reporting::Incomplete(_) => return cell.try_lock(),
-        };
-        if slot.is_none() {
-            REPORTING.set(Reporting::Incomplete(place));
-        }
-        slot
+    pub(crate) fn note_dirty_read(&self) {
+        self.reservations.dirty_reads.fetch_add(1, Ordering::Relaxed);
     }
 
     /// All slots of the databases that were ever used.
@@ -275,7 +229,9 @@ mod tests {
 
         let slow_command = engine.slot(place).lock();
         assert!(engine.is_in_conflict(conflict) && engine.serves(place.slot));
-        assert_eq!(engine.report(OnBusy::Defer, || engine.database_stats(0, cx.now)), Err(conflict));
+        let report = engine.report(OnBusy::Defer);
+        report.database_stats(0, cx.now);
+        assert_eq!(report.check(), Err(conflict));
         engine.unwatch(watching);
         engine.expire_due(&mut cx, 100);
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };

@@ -5,8 +5,8 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::Engine;
 use crate::base::rng::Rng;
+use crate::engine::report::Report;
 use crate::store::slot::Place;
 
 /// A count is reused for at most this long,
@@ -14,10 +14,10 @@ const MAX_AGE_MS: u64 = 100;
 /// and for one draw per this many keys, so that a client deleting what it draws barely skews it.
 const KEYS_PER_DRAW: u64 = 16;
 
-impl Engine {
+impl Report<'_> {
     /// An open slot of the database, with a probability proportional to its keys.
     pub(crate) fn random_slot(&self, db: usize, now: Timestamp, rng: &mut Rng) -> Option<Slot> {
-        let mut cached = self.databases.existing(db)?.weights.lock();
+        let mut cached = self.engine.databases.existing(db)?.weights.lock();
         if cached.draws_left == 0 || now.0.abs_diff(cached.built_at_ms) > MAX_AGE_MS {
             cached.weights.clear();
             self.slots(db).for_each(|(slot, data)| cached.weights.push(Place { db, slot }, data.len()));

@@ -26,6 +26,7 @@ use crate::engine::locked::{Guard, LockedSlots, typed};
 use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
+use crate::store::mark::OnBusy;
 use crate::store::slot::{Hashed, Place};
 use crate::store::waiter::{Demand, Mailbox, Outcome, Waiter};
 use crate::value::{Kind, List};
@@ -87,16 +88,7 @@ impl Engine {
 
     /// For how many keys anybody waits, and for how many of them a consumer of a group. It looks into every slot.
     pub fn awaited_keys(&self) -> (usize, usize) {
-        let (mut all, mut in_groups) = (0, 0);
-        for slot in self.existing_places().filter_map(|place| self.lock_to_report(place)) {
-            let Some(attention) = slot.attention() else { continue };
-            all += attention.awaited().count();
-            in_groups += attention
-                .awaited()
-                .filter(|key| attention.readers(key).any(|reader| reader.writes()))
-                .count();
-        }
-        (all, in_groups)
+        self.report(OnBusy::Wait).awaited_keys()
     }
 
     /// Whether a waiting XREADGROUP would find entries if it ran again at `now`.

@@ -15,6 +15,7 @@ use nuthatch_proto::slot::Slot;
 use crate::engine::{Engine, Refused};
 use crate::store::attention::Watcher;
 use crate::store::context::Context;
+use crate::store::mark::OnBusy;
 use crate::store::slot::{Gate, Hashed, Place};
 
 /// Whether a key that one client watches has changed, for others to look at.
@@ -115,8 +116,7 @@ impl Engine {
 
     /// How many different keys are watched and have not changed yet. It looks into every slot.
     pub fn watched_keys(&self) -> usize {
-        let slots = self.existing_places().filter_map(|place| self.lock_to_report(place));
-        slots.map(|slot| slot.attention().map_or(0, |attention| attention.watched().count())).sum()
+        self.report(OnBusy::Wait).watched_keys()
     }
 
     /// Ends the watch over all keys.

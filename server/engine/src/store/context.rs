@@ -3,7 +3,7 @@
 //! The engine reads no clock and rolls no dice. Each data thread owns one set of counters and one generator and lends
 //! them for the length of a batch, so that no counter is shared on the way of a command.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::ReplyWriter;
@@ -61,6 +61,8 @@ pub struct Context<'a> {
     /// Whose reserved slots the commands may use.
     pub(crate) holder: Holder,
     pub(crate) conflict: Option<Conflict>,
+    /// The last command has failed before its first write, because [`Self::can_allocate`] refused.
+    pub(crate) lacks_memory: Cell<bool>,
     pub(crate) on_busy: OnBusy,
 }
 
@@ -89,6 +91,7 @@ impl<'a> Context<'a> {
             held_back: None,
             holder: Holder::NONE,
             conflict: None,
+            lacks_memory: Cell::new(false),
             on_busy: OnBusy::Wait,
         }
     }
@@ -105,6 +108,13 @@ impl<'a> Context<'a> {
     pub fn hold_back(&mut self, held: Option<&'a HeldBack>) {
         self.held_back = held;
         self.holder = held.map_or(Holder::NONE, |held| held.holder);
+    }
+
+    /// Whether the last command has failed for lack of memory, and changed nothing. It can run again.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_shortage(&self) -> bool {
+        self.lacks_memory.take()
     }
 
     /// The receiver of effects.

@@ -269,7 +269,9 @@ pub(crate) fn write_lines(clients: impl Iterator<Item = impl AsRef<str>>, reply:
         let line = line.as_ref();
         // An ID may be named any number of times.
         let len = lines.len() + line.len();
-        if len > pushes::BYTES_MAX as usize || (len >= lines.capacity() && !headroom::wait_briefly(2 * len)) {
+        if len > pushes::BYTES_MAX as usize
+            || (len >= lines.capacity() && headroom::reserve(2 * len, headroom::SHORT_WAIT).is_err())
+        {
             return reply.error(REPLY_TOO_LARGE);
         }
         lines.push_str(line);

@@ -22,6 +22,7 @@ mod words;
 
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::views;
+use nuthatch_engine::internal::Report;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -39,6 +40,7 @@ pub(crate) struct Call<'a> {
     pub(crate) args: Args<'a>,
     /// The selected database.
     pub(crate) db: usize,
+    pub(crate) report: &'a Report<'a>,
 }
 
 impl Call<'_> {

@@ -22,6 +22,7 @@ pub(crate) mod system;
 use std::cell::OnceCell;
 
 use nuthatch_engine::DatabaseStats;
+use nuthatch_engine::internal::Report;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{MODULES, Module};
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -99,6 +100,7 @@ fn wanted(names: Args<'_>) -> Vec<Section> {
 /// What the sections read. Figures that lock every slot are computed once, unless the caller has brought them.
 struct Source<'a> {
     node: &'a Node,
+    report: &'a Report<'a>,
     /// The client that asks; none for the HTTP port.
     client: Option<&'a Client>,
     now: Timestamp,
@@ -112,6 +114,7 @@ impl<'a> Source<'a> {
     fn of(call: &'a Call<'_>) -> Self {
         Self {
             node: call.node,
+            report: call.report,
             client: Some(&call.session.client),
             now: call.now,
             databases: OnceCell::new(),
@@ -127,12 +130,12 @@ impl<'a> Source<'a> {
     fn databases(&self) -> &[DatabaseStats] {
         let engine = &self.node.engine;
         self.databases.get_or_init(|| {
-            (0..engine.databases()).map(|db| engine.database_stats(db, self.node.time())).collect()
+            (0..engine.databases()).map(|db| self.report.database_stats(db, self.node.time())).collect()
         })
     }
 
     fn awaited_keys(&self) -> (usize, usize) {
-        *self.awaited_keys.get_or_init(|| self.node.engine.awaited_keys())
+        *self.awaited_keys.get_or_init(|| self.report.awaited_keys())
     }
 }
 

@@ -18,6 +18,7 @@ use crate::clients::monitors::Sender;
 use crate::state::Node;
 use crate::state::search::Task;
 use crate::state::session::Session;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
@@ -121,7 +122,9 @@ fn parse(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(
         let limits = Limits {
             timeout: service.search_timeout,
             bytes: service.search_max_bytes,
-            can_allocate: headroom::admit_working,
+            can_allocate: |bytes| {
+                bytes < headroom::LARGE || headroom::reserve(bytes, OnShortage::Retry).is_ok()
+            },
         };
         let parse = if is(C::FtSearch) { Request::search } else { Request::aggregate };
         let request = parse(Arc::clone(&schema), args.skip(2), limits)?;

@@ -12,6 +12,7 @@ use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
 use super::Client;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::{BUDGET, Exempt};
 use crate::sys::{clock, headroom};
 
@@ -26,7 +27,7 @@ pub(crate) fn registration_cost(count: usize, bytes: usize) -> usize {
 /// Checks that the process has the memory to register each of `names`. The error is the reply.
 pub(crate) fn admit_registrations(names: Args<'_>) -> Result<usize, &'static str> {
     let cost = registration_cost(names.len(), names.bytes());
-    if headroom::obtain(cost) {
+    if headroom::reserve(cost, OnShortage::Evict).is_ok() {
         Ok(cost)
     } else {
         Err("OOM too many keys or channels for the memory available to the server")

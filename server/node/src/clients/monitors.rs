@@ -18,7 +18,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
 use super::Client;
-use crate::sys::headroom;
+use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::redact::is_secret;
 use crate::telemetry::slowlog::abridged;
 use crate::transport::stream::Address;
@@ -90,7 +90,7 @@ impl Monitors {
     #[cold]
     pub(crate) fn show_early(&self, args: Args<'_>, occasion: Occasion) {
         // Escaping makes up to four bytes of one, and the line grows by doubling.
-        let line = if headroom::can_allocate_working(8 * (args.bytes() + args.len())) {
+        let line = if headroom::reserve(8 * (args.bytes() + args.len()), OnShortage::Fail).is_ok() {
             line(args, occasion)
         } else {
             let short = OwnedArgs::from_iter(abridged(args, |index| is_secret(args, index)));

@@ -34,6 +34,7 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use self::commit::Publication;
 pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm, words};
 use super::Client;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
 use crate::transport::mux::multicast;
@@ -256,7 +257,7 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
         (inbox::subscription(kind, words[1]), bytes, clock::now())
     });
     let _reserved = headroom::scope();
-    let may_multicast = LazyCell::new(|| headroom::can_allocate(2 * size));
+    let may_multicast = LazyCell::new(|| headroom::reserve(2 * size, OnShortage::Fail).is_ok());
     let mut recipients = Vec::new();
     let mut count = 0;
     for client in subscribers.values() {

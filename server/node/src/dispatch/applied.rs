@@ -187,7 +187,7 @@ impl Batch<'_> {
         } else {
             (args, request.slot)
         };
-        headroom::can_apply(2 * args.bytes());
+        let _ = headroom::reserve_for_primary(2 * args.bytes());
         let errors = self.env.thread.counters.error_replies.get();
         let flow = loop {
             let mut reply = reply::bounded(replies, spec, self.session.protocol(), usize::MAX);

@@ -15,6 +15,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::batch::Batch;
 use super::command::Command;
+use super::reply::retry_for_memory;
 use super::route::{self, Unserved};
 use super::{execute, receipt};
 use crate::clients::admit_registrations;
@@ -61,6 +62,9 @@ pub(super) fn run(
             execute_or_wait(engine, &mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
                 .inspect_err(|_| receipt::cancel(batch.env.thread, session))
                 .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
+        if cx.take_shortage() {
+            return Ok(retry_for_memory(session, begin, reply));
+        }
         drop(cx);
         let Some(wait) = wait else { return Ok(Flow::Done) };
         session.client.set_awaited_keys(cost);

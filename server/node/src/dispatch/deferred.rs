@@ -10,6 +10,7 @@ use super::job::Done;
 use super::ledger::Held;
 use crate::state::deferral::Flow;
 use crate::state::session::Session;
+use crate::sys::headroom::RequestMemory;
 use crate::sys::memory::Exempt;
 
 #[derive(Debug)]
@@ -18,6 +19,7 @@ pub(crate) struct Deferred {
     pub(crate) began: Duration,
     /// The commit condition of its batch. The primary epoch may have ended when the request does.
     pub(crate) stake: Option<Stake>,
+    pub(crate) memory: RequestMemory,
     /// Where the outcome of its suspended script arrives.
     pub(super) script: Option<oneshot::Receiver<Done>>,
     /// Keeps the copy of the arguments from evicting keys.

@@ -30,10 +30,10 @@ use super::env::Env;
 use super::refusal::{Full, Refusal};
 use super::thread::{EngineSide, Thread};
 use crate::state::Node;
-use crate::state::memory_wait::{self, MemoryWait};
 use crate::state::session::Session;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::{self, BUDGET};
-use crate::sys::{compression, headroom};
+use crate::sys::{clock, compression, headroom};
 
 /// For how many milliseconds a database that had nothing to evict is tried last. Finding that out can lock every slot.
 const RETRY_AFTER: u64 = 100;
@@ -66,7 +66,7 @@ pub(super) fn make_room(
     args: Args<'_>,
 ) -> Result<(), Full> {
     if !session.executing {
-        headroom::end_request();
+        headroom::end_exemption();
     }
     let engine = &env.thread.node.engine;
     if !side.sees_expired && !session.executing && BUDGET.refuses_writes() {
@@ -106,16 +106,20 @@ pub(super) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<b
     // During a snapshot, eviction may have to wait for the disk.
     if nuthatch_engine::snapshot_bytes() > 0
         && BUDGET.process_limit().is_some()
-        && session.wait.memory.demand() == memory_wait::Demand::None
-        && !headroom::can_allocate(bytes)
+        && headroom::request(|memory| memory.demand()) == nuthatch_budget::Demand::None
+        && headroom::reserve(bytes, OnShortage::Fail).is_err()
     {
-        session.wait.memory.set_demand(memory_wait::Demand::Asked(bytes));
+        headroom::request(|memory| {
+            memory.set_demand(nuthatch_budget::Demand::Asked(bytes), clock::since_epoch())
+        });
         return Ok(false);
     }
     let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
-    if headroom::can_allocate(bytes) || (may_evict && headroom::obtain(bytes)) {
+    if headroom::reserve(bytes, OnShortage::Fail).is_ok()
+        || (may_evict && headroom::reserve(bytes, OnShortage::Evict).is_ok())
+    {
         Ok(true)
-    } else if session.wait.memory.must_wait_for(&session.client, bytes) {
+    } else if session.client.must_wait_for(bytes) {
         Ok(false)
     } else {
         Err(Refusal::ProcessMemory)
@@ -134,13 +138,7 @@ fn can_compress(engine: &Engine, db: Option<usize>, args: Args<'_>) -> bool {
 
 /// Whether a write to a database must wait for the memory controller before it [makes room](make_room).
 #[inline]
-pub(super) fn must_wait(
-    engine: &Engine,
-    side: &EngineSide,
-    db: usize,
-    args: Args<'_>,
-    wait: &MemoryWait,
-) -> bool {
+pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Args<'_>) -> bool {
     if BUDGET.admit(true) == Admission::Wait {
         return true;
     }
@@ -150,7 +148,9 @@ pub(super) fn must_wait(
     let is_node_short = memory::is_over_limit(&side.settings) || side.takes_reserved(engine, db);
     let is_compressing = is_node_short && can_compress(engine, None, args)
         || side.is_above_limit(engine, db) && can_compress(engine, Some(db), args);
-    is_compressing && BUDGET.data_state().admit(BUDGET.data(), wait.has_begun()) == Admission::Wait
+    is_compressing
+        && BUDGET.data_state().admit(BUDGET.data(), headroom::request(|memory| memory.has_waited()))
+            == Admission::Wait
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.

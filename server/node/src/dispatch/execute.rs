@@ -1,10 +1,10 @@
 //! The execute phase: hands a command to the engine or to `admin`.
 
 use nuthatch_config::Settings;
-use nuthatch_engine::internal::{execute, execute_in, execute_keyspace, wants_moment};
+use nuthatch_engine::internal::{OnBusy, Report, execute, execute_in, execute_keyspace, wants_moment};
 use nuthatch_engine::{Conflict, Context, HeldBack};
 use nuthatch_proto::internal::command_table::{
-    CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, keys,
+    CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Traits, keys,
 };
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
@@ -16,6 +16,7 @@ use super::command::{Command, Origin};
 use super::env::Env;
 use super::receipt;
 use super::refusal::Refusal;
+use super::reply::retry_for_memory;
 use super::route::{self, Unserved};
 use super::search::{self, Mode};
 use super::thread::{EngineSide, Thread};
@@ -26,7 +27,7 @@ use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
 use crate::state::session::wait::Progress;
-use crate::sys::headroom;
+use crate::sys::headroom::{self, OnShortage, RequestMemory};
 use crate::sys::memory::BUDGET;
 
 const NO_MEMORY: &str = "OOM the script or transaction has used up the memory available to the server";
@@ -38,15 +39,6 @@ const BEFORE_READS: [NodeCommand; 5] = [
     NodeCommand::ClientTracking,
     NodeCommand::Subscribe,
     NodeCommand::PSubscribe,
-];
-
-/// The commands that look into slots and change nothing.
-const REPORTS: [NodeCommand; 5] = [
-    NodeCommand::Info,
-    NodeCommand::MemoryStats,
-    NodeCommand::ClusterCountKeysInSlot,
-    NodeCommand::ClusterGetKeysInSlot,
-    NodeCommand::ClusterSlotStats,
 ];
 
 /// Has a replica ask for small batches. Commands on keys need not call it: `server/upkeep` sees their lookups.
@@ -104,9 +96,11 @@ pub(super) fn data(
             command.slot,
             reply,
         );
-        ran.map(|()| Flow::Done)
-            .inspect_err(|_| receipt::cancel(batch.env.thread, batch.session))
-            .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))
+        if let Err(refused) = ran {
+            receipt::cancel(batch.env.thread, batch.session);
+            return Err(Unserved::by_engine(refused, cx.take_conflict()));
+        }
+        Ok(if cx.take_shortage() { retry_for_memory(batch.session, begin, reply) } else { Flow::Done })
     })
 }
 
@@ -132,10 +126,10 @@ pub(super) fn keyspace(
         if route::lacks_its_shard(&batch.env, batch.engine) {
             return Err(Redirect::ClusterDown.into());
         }
-        let engine = &batch.env.thread.node.engine;
-        let is_atomic = || which == KeyspaceCommand::SwapDb || wants_moment(engine, batch.session.db, which);
+        let report = batch.env.thread.node.engine.report(batch.env.on_busy);
         let is_atomic = !matches!(batch.session.wait.progress, Some(Progress::Keys(_)))
-            && engine.report(batch.env.on_busy, is_atomic).map_err(Unserved::Conflict)?;
+            && (which == KeyspaceCommand::SwapDb || wants_moment(&report, batch.session.db, which));
+        report.check().map_err(Unserved::Conflict)?;
         if which == KeyspaceCommand::Keys && !is_atomic {
             return Ok(super::keys::step(batch, args.at(1), reply));
         }
@@ -178,14 +172,12 @@ pub(super) fn node(
         if which == NodeCommand::ClientPosition {
             batch.log_writes();
         }
-        let flow = if REPORTS.contains(&which) && batch.session.proxy.is_none() {
-            let begin = reply.mark();
-            let report = || on_node(&batch.env, batch.session, which, args, reply);
-            let flow = batch.env.thread.node.engine.report(batch.env.on_busy, report);
-            flow.inspect_err(|_| reply.rewind(begin)).map_err(Unserved::Conflict)?
-        } else {
-            on_node(&batch.env, batch.session, which, args, reply)
-        };
+        let may_defer = spec.traits.contains(Traits::REPORT) && batch.session.proxy.is_none();
+        let on_busy = if may_defer { batch.env.on_busy } else { OnBusy::Wait };
+        let report = batch.env.thread.node.engine.report(on_busy);
+        let begin = reply.mark();
+        let flow = on_node(&batch.env, batch.session, which, args, &report, reply);
+        report.check().inspect_err(|_| reply.rewind(begin)).map_err(Unserved::Conflict)?;
         if which == NodeCommand::ConfigSet {
             batch.engine.refresh(&batch.env.thread.node);
         }
@@ -211,28 +203,26 @@ pub(super) fn nested(
         note_keys(batch.env.thread, held, spec, args);
     }
     if spec.flags.contains(Flags::WRITE) {
-        headroom::set_writing(true);
+        headroom::request(RequestMemory::note_write);
     }
     if batch.engine.sees_expired {
         headroom::pause_applying();
-        headroom::can_apply(args.bytes());
+        let _ = headroom::reserve_for_primary(args.bytes());
     }
     // These write their replies under locks that eviction needs, so the buffer's next step is obtained beforehand.
     let _no_eviction = (matches!(spec.handler, Handler::Node(_)) || spec.group == Group::Search).then(|| {
-        headroom::obtain(reply.written() / 4 + 2 * args.bytes());
-        headroom::suspend_evictor()
+        let _ = headroom::reserve(reply.written() / 4 + 2 * args.bytes(), OnShortage::Evict);
+        SuspendedEvictor(headroom::set_evictor(None))
     });
     match spec.handler {
         // The reply of EXEC is lost already; only its writes still matter.
         _ if reply.is_cut() && spec.flags.contains(Flags::READONLY) => {}
         // `maxmemory` is checked only before the first write.
-        _ if grows_data && !headroom::obtain_for_step(memory_needed(node, spec, args)) => {
-            reply.error(NO_MEMORY)
-        }
+        _ if grows_data && !reserve_step(memory_needed(node, spec, args)) => reply.error(NO_MEMORY),
         Handler::Data(command) => {
             let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
             if !cx.sees_expired {
-                cx.can_allocate = headroom::obtain;
+                cx.can_allocate = |bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok();
             }
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
@@ -269,22 +259,45 @@ pub(super) fn nested(
             let time = if sender == Sender::Script { batch.script_time() } else { batch.engine.frozen_time };
             admin::server::time(time, batch.engine.clock.total(), reply)
         }
-        Handler::Node(command) => match on_node(&batch.env, batch.session, command, args, reply) {
-            Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
-            // Other clients wait for this request, so it must not wait itself.
-            Flow::Retry | Flow::Pending | Flow::Suspended => {
-                batch.session.wait.take_deferral();
-                reply.rewind(begin);
-                reply.error(&Refusal::NotInTransaction.to_string());
+        Handler::Node(command) => {
+            match on_node(&batch.env, batch.session, command, args, &node.engine.report(OnBusy::Wait), reply)
+            {
+                Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
+                // Other clients wait for this request, so it must not wait itself.
+                Flow::Retry | Flow::Pending | Flow::Suspended => {
+                    batch.session.wait.take_deferral();
+                    reply.rewind(begin);
+                    reply.error(&Refusal::NotInTransaction.to_string());
+                }
+                flow @ (Flow::Done | Flow::Close) => return flow,
             }
-            flow @ (Flow::Done | Flow::Close) => return flow,
-        },
+        }
         // UNWATCH: EXEC has ended the watch already.
         Handler::Transaction(_) => reply.ok(),
         // Scripts run no scripts, and those of a transaction have been run elsewhere.
         Handler::Script(_) | Handler::Container => {}
     }
     Flow::Done
+}
+
+/// While it lasts, the thread evicts nothing in the middle of a request.
+struct SuspendedEvictor(Option<headroom::Evictor>);
+
+impl Drop for SuspendedEvictor {
+    fn drop(&mut self) {
+        headroom::set_evictor(self.0.take());
+    }
+}
+
+/// Reserves before each command of a script or transaction, whose small allocations add up.
+#[inline]
+fn reserve_step(bytes: usize) -> bool {
+    let is_short = BUDGET.process_limit().is_some() && {
+        BUDGET.measure_if_due();
+        headroom::available() < headroom::LARGE + bytes
+    };
+    headroom::reserve(if is_short { 2 * headroom::LARGE + bytes } else { bytes }, OnShortage::Evict).is_ok()
+        && !headroom::is_system_exhausted()
 }
 
 /// Keeps eviction from the keys of a command, whose slots its script or transaction does not keep locked.
@@ -314,6 +327,7 @@ fn on_node(
     session: &mut Session,
     which: NodeCommand,
     args: Args<'_>,
+    report: &Report<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
     let node = &*env.thread.node;
@@ -322,7 +336,7 @@ fn on_node(
     if matches!(which, NodeCommand::Publish | NodeCommand::SPublish) {
         env.thread.tap.before_publish();
     }
-    let flow = admin::run(which, Call { node, session, now: env.now, args }, reply);
+    let flow = admin::run(which, Call { node, session, now: env.now, args, report }, reply);
     if which == NodeCommand::Publish && node.effects.feed.is_on() {
         env.thread.tap.publish(session.db, &args.iter().collect::<Vec<_>>());
     }
@@ -345,14 +359,16 @@ fn on_databases(
 ) -> Flow {
     let (thread, db, now) = (env.thread, session.db, env.now);
     let (engine, keep_expired) = (&thread.node.engine, keeps_expired(env, spec));
-    let run = |side: &mut EngineSide, reply: &mut ReplyWriter<'_>| {
+    let run = |side: &mut EngineSide, on_busy, reply: &mut ReplyWriter<'_>| {
         let mut cx = side.context(thread, now);
         cx.keep_expired = keep_expired;
+        cx.set_on_busy(on_busy);
         run_on_databases(thread, &mut cx, db, command, args, reply);
+        cx.take_conflict()
     };
     if !is_atomic {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
-        if let Err(conflict) = engine.report(env.on_busy, || run(side, reply)) {
+        if let Some(conflict) = run(side, env.on_busy, reply) {
             reply.rewind(begin);
             return session.retry(conflict);
         }
@@ -372,7 +388,7 @@ fn on_databases(
         if thread.node.pause.has_it_miss_slots(now) {
             return session.retry(Condition::Unpaused);
         }
-        run(side, reply);
+        run(side, OnBusy::Wait, reply);
         Flow::Done
     };
     let flow = match spec.flags.contains(Flags::WRITE) {

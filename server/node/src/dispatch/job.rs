@@ -20,6 +20,7 @@ use crate::effects::tap::Gathered;
 use crate::state::deferral::Flow;
 use crate::state::queue::Queued;
 use crate::state::session::Session;
+use crate::sys::headroom::{OnShortage, RequestMemory};
 use crate::sys::memory::{Exempt, Reservation};
 use crate::sys::{clock, headroom};
 
@@ -57,13 +58,12 @@ pub(super) struct Conditions {
     pub(super) in_handover: bool,
     pub(super) stake: Option<Stake>,
     pub(super) deed: Option<Deed>,
-
-    pub(super) is_writing: bool,
 }
 
 pub(super) struct Job {
     /// Large scripts take turns, because together they might not fit.
-    pub(super) memory: Option<Reservation>,
+    pub(super) turn: Option<Reservation>,
+    pub(super) memory: RequestMemory,
     pub(super) in_use: KeysInUse,
     pub(super) runner: Box<Runner>,
     pub(super) work: Work,
@@ -101,7 +101,10 @@ impl Work {
 
     /// For a transaction: `commands` begin with the script that is suspended.
     pub(super) fn transaction(commands: &[Queued], writes: bool, reply: Vec<u8>, is_cut: bool) -> Self {
-        headroom::obtain(commands.iter().map(|queued| queued.args.as_args().bytes()).sum());
+        let _ = headroom::reserve(
+            commands.iter().map(|queued| queued.args.as_args().bytes()).sum(),
+            OnShortage::Evict,
+        );
         let (script, rest) = commands.split_first().expect("a script is suspended");
         Self {
             rest: rest.to_vec(),

@@ -14,6 +14,7 @@ use crate::state::deferral::{Condition, Flow};
 use crate::state::keys::Keys;
 use crate::state::session::wait::Progress;
 use crate::state::stepper::{Need, Stepper};
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
@@ -84,13 +85,13 @@ fn reserve(batch: &Batch<'_>, keys: &mut Keys) -> Result<(), Stop> {
     } else if reply.len() <= BUDGET.share(Share::Read) {
         stepper.memory.poll_reserve(client, Waker::noop(), *capacity)
     } else {
-        Poll::Ready(headroom::can_allocate(growth))
+        Poll::Ready(headroom::reserve(growth, OnShortage::Fail).is_ok())
     };
     if is_granted.is_pending() {
         stepper.need = Need::Memory(*capacity);
         return Err(Stop::Wait(Condition::Step));
     }
-    if is_granted == Poll::Ready(false) || !headroom::can_take(growth) {
+    if is_granted == Poll::Ready(false) || headroom::reserve(growth, OnShortage::Exceed).is_err() {
         return Err(Stop::NoMemory);
     }
     stepper.memory.hold(client, *capacity);

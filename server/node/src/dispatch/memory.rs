@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_budget::Load;
+use nuthatch_budget::{Demand, Load};
 use nuthatch_engine::Evicted;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 use super::eviction::{FREED_AT_ONCE, owns_data};
 use super::expiry::{evict_some, may_evict_now};
 use super::thread::{EngineSide, Thread};
+use crate::clients::Client;
 use crate::effects::tap::Tap;
-use crate::state::memory_wait::Demand;
-use crate::state::session::Session;
+use crate::sys::headroom::RequestMemory;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{allocator, clock, headroom};
 use crate::telemetry::counters::ThreadCounters;
@@ -30,11 +30,11 @@ const BLOCKED_ROUND: usize = 1024;
 pub(crate) async fn serve_demand(thread: Rc<Thread>) {
     let own = Rc::downgrade(&thread);
     let mut beside = None;
-    headroom::set_evictor(Box::new(move |is_writing| {
+    headroom::set_evictor(Some(Box::new(move |is_writing| {
         own.upgrade().is_some_and(|thread| {
             beside.get_or_insert_with(|| Beside::new(&thread)).evict(&thread, is_writing)
         })
-    }));
+    })));
     loop {
         BUDGET.process.eviction_due.notified().await;
         evict_excess(&thread).await;
@@ -49,12 +49,12 @@ async fn evict_excess(thread: &Thread) {
 }
 
 /// Waits until a deferred request has its reservation, or else for the controller's next step.
-pub(crate) async fn wait(thread: &Thread, session: &Session) {
+pub(crate) async fn wait(thread: &Thread, client: &Client, request: &mut RequestMemory) {
     // A wait for the disk would keep the controller spinning.
     if thread.node.snapshots.is_congested() || thread.node.snapshots.is_freeing() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let mut demand = session.wait.memory.demand();
+    let mut demand = request.demand();
     if !matches!(demand, Demand::Asked(_)) {
         evict_excess(thread).await;
         let stepped = BUDGET.process.stepped.notified();
@@ -66,10 +66,10 @@ pub(crate) async fn wait(thread: &Thread, session: &Session) {
         let _ = timeout(STEP_TIMEOUT, stepped).await;
     }
     if let Demand::Asked(bytes) | Demand::Granted(bytes) = demand {
-        let is_free = poll_fn(|cx| session.client.poll_reserve(cx.waker(), bytes, 0)).await;
+        let is_free = poll_fn(|cx| client.poll_reserve(cx.waker(), bytes, 0)).await;
         demand = if is_free { Demand::Granted(bytes) } else { Demand::Refused };
     }
-    session.wait.memory.set_demand(demand);
+    request.set_demand(demand, clock::since_epoch());
 }
 
 /// Evicts in the middle of a request, under its execution guard. With effects of its own it acts like another thread, so replicas

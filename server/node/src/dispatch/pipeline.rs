@@ -6,10 +6,10 @@
 use std::mem;
 use std::ops::ControlFlow;
 
+use nuthatch_budget::Demand;
 use nuthatch_cluster::forwarding::control;
 use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
-use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 
 use super::account::{self, Span};
@@ -24,9 +24,8 @@ use super::window::{Filled, Request, Window};
 use super::{admit, authorize, block, execute, reply, request, resolve, scheduler, track, wait};
 use crate::clients::Progress;
 use crate::state::deferral::{Condition, Deferral, Flow};
-use crate::state::memory_wait::{Demand, MemoryWait};
 use crate::state::session::Replies;
-use crate::sys::memory::Exempt;
+use crate::sys::memory::{BUDGET, Exempt};
 use crate::sys::{clock, headroom};
 
 /// After so many conflicts a request queues at the locks. Its slots might never be free all at once.
@@ -203,19 +202,19 @@ impl Batch<'_> {
     }
 
     /// Runs a request that was held back, or that has to be routed again.
-    pub(crate) fn run_again(&mut self, args: &OwnedArgs, replies: &mut Vec<u8>) -> Turn {
+    pub(crate) fn run_again(
+        &mut self,
+        Deferred { args, memory, _exempt, .. }: Deferred,
+        replies: &mut Vec<u8>,
+    ) -> Turn {
         self.session.auth.refresh(&self.session.client);
         if self.session.tracker.is_some() {
             track::before_request(&self.env, self.session, self.engine, replies);
         }
-        match self.session.wait.memory.demand() {
-            Demand::Granted(bytes) => {
-                self.session.client.spend(bytes);
-                headroom::resume_after_wait(bytes);
-            }
-            Demand::Refused => headroom::resume_after_wait(0),
-            Demand::None | Demand::Asked(_) => {}
+        if let Demand::Granted(bytes) = memory.demand() {
+            self.session.client.spend(bytes);
         }
+        headroom::retry_request(memory);
         let request = Request::alone(args.as_args());
         let (begin, args) = (replies.len(), args.as_args());
         self.tally.counted = false;
@@ -224,7 +223,6 @@ impl Batch<'_> {
         self.session.wait.has_waited_for_replicas = false;
         if flow != Flow::Retry {
             self.session.wait.conflicts = 0;
-            self.session.wait.memory = MemoryWait::default();
         }
         if self.tally.counted {
             account::ended_apart(
@@ -281,7 +279,10 @@ impl Batch<'_> {
         }
         let attaches = self.may_attach() && matches!(command.spec.handler, Handler::Data(_));
         let begin = replies.len();
-        let most = self.env.replies_max.min(reply::longest(command.spec, self.session.wait.memory.demand()));
+        let mut most = self.env.replies_max;
+        if command.spec.is_repeatable() && BUDGET.process_limit().is_some() {
+            most = most.min(headroom::request(|memory| memory.longest_reply()));
+        }
         let mut reply =
             reply::bounded(replies, command.spec, self.session.protocol(), most).attaching(attaches);
         let flow = self
@@ -353,6 +354,7 @@ impl Batch<'_> {
             args: args.into(),
             began: self.tally.started,
             stake: self.engine.ledger.basis(),
+            memory: headroom::take_request(),
             script: self.env.thread.suspended.outcome.take(),
             _exempt,
         }

@@ -1,7 +1,6 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
-use nuthatch_budget::{Load, Share};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
+use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -12,10 +11,9 @@ use super::thread::{EngineSide, REPLIES_MAX};
 use crate::clients::{Limit, pushes};
 use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
-use crate::state::memory_wait::Demand;
 use crate::state::session::Session;
-use crate::sys::headroom;
-use crate::sys::memory::BUDGET;
+use crate::sys::clock;
+use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::slot_usage::Cost;
 
 /// A writer for one reply of at most `most` bytes.
@@ -28,13 +26,16 @@ pub(super) fn bounded<'r>(
 ) -> ReplyWriter<'r> {
     let can_grow = match spec.handler {
         Handler::Data(_) => return for_data(replies, spec, protocol, most),
-        Handler::Keyspace(_) if can_repeat(spec) => headroom::admit_reply,
+        Handler::Keyspace(_) if spec.is_repeatable() => {
+            |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok()
+        }
         Handler::Transaction(TransactionCommand::Exec) | Handler::Script(_) | Handler::Keyspace(_) => {
-            headroom::obtain
+            |bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok()
         }
-        Handler::Transaction(_) | Handler::Node(_) | Handler::Container => {
-            |bytes| headroom::can_allocate_working(bytes) || headroom::wait_briefly(bytes)
-        }
+        Handler::Transaction(_) | Handler::Node(_) | Handler::Container => |bytes| {
+            headroom::reserve(bytes, OnShortage::Retry).is_ok()
+                || headroom::reserve(bytes, headroom::SHORT_WAIT).is_ok()
+        },
     };
     let end = replies.len().saturating_add(most);
     ReplyWriter::new(replies, protocol).up_to(end).metered(can_grow)
@@ -48,27 +49,13 @@ pub(super) fn for_data<'r>(
     protocol: Protocol,
     most: usize,
 ) -> ReplyWriter<'r> {
-    let can_grow =
-        if spec.flags.contains(Flags::READONLY) { headroom::admit_reply } else { headroom::obtain_to_finish };
+    let can_grow = if spec.flags.contains(Flags::READONLY) {
+        |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok()
+    } else {
+        |bytes| headroom::reserve(bytes, OnShortage::Overdraw).is_ok()
+    };
     let end = replies.len().saturating_add(most);
     ReplyWriter::new(replies, protocol).up_to(end).metered(can_grow)
-}
-
-/// Whether a command may run again after it has begun its reply. A query has advanced its cursor by then.
-fn can_repeat(spec: &CommandSpec) -> bool {
-    matches!(spec.handler, Handler::Data(_) | Handler::Keyspace(_))
-        && spec.flags.contains(Flags::READONLY)
-        && spec.group != Group::Search
-}
-
-/// The longest reply of a read that has waited for so many bytes. A cache evicts no more than the share of reads for it.
-pub(super) fn longest(spec: &CommandSpec, demand: Demand) -> usize {
-    let Demand::Granted(bytes) = demand else { return usize::MAX };
-    let read_max = BUDGET.share(Share::Read);
-    let is_bounded = can_repeat(spec)
-        && (BUDGET.share(Share::SmallRequests)..=read_max).contains(&bytes)
-        && BUDGET.spare() < BUDGET.share(Share::Request) as u64;
-    if is_bounded { read_max } else { usize::MAX }
 }
 
 /// Turns an error after which clients repeat the request into a plain one.
@@ -95,57 +82,36 @@ pub(super) fn complete(
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let lacked = if BUDGET.process_limit().is_some() { headroom::take_lacked() } else { 0 };
-    if lacked > 0
-        && flow == Flow::Done
-        && let Some(bytes) = next_demand(session, command.spec, lacked, reply, begin)
-    {
-        session.wait.memory.set_demand(Demand::Asked(bytes));
-        reply.rewind(begin);
-        return session.retry(Condition::Memory);
+    let mut flow = flow;
+    if reply.is_cut() {
+        if flow == Flow::Done
+            && command.spec.is_repeatable()
+            && retry_for_memory(session, begin, reply) == Flow::Retry
+        {
+            return Flow::Retry;
+        }
+        flow = refuse_reply(env, session, reply, begin, flow);
     }
-    let flow = if reply.is_cut() { refuse_reply(env, session, reply, begin, flow) } else { flow };
     if reply.has_attachments() {
         keep_attachments(&env.thread.node, side, command.slot, reply.take_attachments());
     }
     flow
 }
 
-/// The memory to wait for, if a command has failed for lack of it and has changed nothing.
+/// A command has failed for lack of memory, and changed nothing. Takes its reply back if it can wait and run again.
 #[cold]
-fn next_demand(
-    session: &Session,
-    spec: &CommandSpec,
-    lacked: usize,
-    reply: &ReplyWriter<'_>,
-    begin: Mark,
-) -> Option<usize> {
-    let read_max = BUDGET.share(Share::Read);
-    let written = reply.since(begin);
-    let may_repeat = if reply.is_cut() {
-        can_repeat(spec) && written.len() <= read_max
-    } else {
-        written.starts_with(b"-OOM") && matches!(spec.handler, Handler::Data(_))
-    };
-    // The whole need is still unknown, so the demand grows with each attempt.
-    let least = match session.wait.memory.demand() {
-        // Replies of unknown size would each evict for an attempt beside the leader, so they wait for its place.
-        Demand::None if reply.is_cut() && lacked > headroom::LARGE && BUDGET.has_load(Load::Led) => {
-            lacked.max(BUDGET.share(Share::SmallRequests))
-        }
-        Demand::None | Demand::Asked(_) => lacked,
-        // What exceeds the share is spare capacity, which `longest` leaves out.
-        Demand::Granted(before)
-            if reply.is_cut()
-                && (before < read_max || !session.wait.memory.has_timed_out())
-                && lacked <= read_max + read_max / 4 =>
-        {
-            lacked.max(before + before / 4).min(read_max)
-        }
-        Demand::Granted(before) => lacked.max(before + before / 4),
-        Demand::Refused => return None,
-    };
-    (may_repeat && least <= BUDGET.share(Share::Estimate)).then(|| least.max(read_max.min(2 * least)))
+pub(super) fn retry_for_memory(session: &Session, begin: Mark, reply: &mut ReplyWriter<'_>) -> Flow {
+    let cut_reply = reply.is_cut().then(|| reply.since(begin).len());
+    let retries = headroom::request(|memory| {
+        memory
+            .take_shortage()
+            .is_some_and(|shortage| memory.plan_retry(shortage, cut_reply, clock::since_epoch()))
+    });
+    if !retries {
+        return Flow::Done;
+    }
+    reply.rewind(begin);
+    session.retry(Condition::Memory)
 }
 
 /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.

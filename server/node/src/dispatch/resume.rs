@@ -38,7 +38,6 @@ impl Batch<'_> {
         let most = self.env.replies_max.saturating_sub(replies.len());
         let mut reply = bounded(&mut replies, work.spec, self.session.protocol(), most);
         let begin = reply.mark();
-        headroom::resume_script(runner.rules.growth);
         runner.limit_heap(&self.engine.settings);
         let mut flow = self.interpret(runner, None, &mut reply);
         if flow != Flow::Suspended {
@@ -72,23 +71,35 @@ impl Job {
         let is_in_conflict = rules.conflict.is_some_and(|conflict| {
             thread.node.engine.is_script_in_conflict(&self.runner.reservation, conflict)
         });
-        if is_ended || is_in_conflict || rules.growth < headroom::LARGE || BUDGET.process_limit().is_none() {
-            self.memory = None;
+        let growth = self.memory.earlier_growth();
+        if is_ended || is_in_conflict || growth < headroom::LARGE || BUDGET.process_limit().is_none() {
+            self.turn = None;
             return is_in_conflict && !is_ended;
         }
-        let memory = self.memory.get_or_insert_with(|| BUDGET.reservation(Lane::Script));
-        memory.poll(rules.growth as u64, 0, clock::since_epoch(), Waker::noop()) == Admission::Wait
+        let turn = self.turn.get_or_insert_with(|| BUDGET.reservation(Lane::Script));
+        turn.poll(growth as u64, 0, clock::since_epoch(), Waker::noop()) == Admission::Wait
     }
 
     /// Runs one time slice. Returns the job if it is not done.
     fn run_slice(self, thread: &Thread) -> Option<Self> {
-        let Self { mut runner, mut work, mut session, conditions, gathered, done, exempt, memory, in_use } =
-            self;
+        let Self {
+            mut runner,
+            mut work,
+            mut session,
+            conditions,
+            gathered,
+            done,
+            exempt,
+            turn,
+            memory,
+            in_use,
+        } = self;
         let mut scratch = thread.scratch.borrow_mut();
         let mut batch = Batch::new(thread, &mut session, &mut scratch.engine);
         // The global lock backs off while a script is suspended.
         batch.env.guard.get_or_insert_with(|| thread.seat.turn());
         batch.restore(conditions);
+        headroom::resume_request(memory);
         thread.in_use.replace(in_use);
         let together = thread.tap.gather();
         thread.tap.take_up(gathered);
@@ -100,8 +111,20 @@ impl Job {
             receipt::release_messages(thread, batch.session);
             let gathered = thread.tap.set_aside();
             let in_use = thread.in_use.take();
+            let memory = headroom::take_request();
             drop(batch);
-            return Some(Self { runner, work, session, conditions, gathered, done, exempt, memory, in_use });
+            return Some(Self {
+                runner,
+                work,
+                session,
+                conditions,
+                gathered,
+                done,
+                exempt,
+                turn,
+                memory,
+                in_use,
+            });
         }
         receipt::end_with(thread, batch.session, (!work.is_cut).then_some(&work.reply));
         drop(together);

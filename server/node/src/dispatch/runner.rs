@@ -14,6 +14,7 @@ use nuthatch_proto::slot::Slot;
 
 use super::refusal::Full;
 use crate::state::Node;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::BUDGET;
 use crate::sys::{allocator, headroom};
 
@@ -56,8 +57,6 @@ pub(super) struct Rules {
     pub(super) was_redirected: bool,
     /// It has run a read-only command.
     pub(super) has_read: bool,
-    /// The memory that it has taken in its earlier time slices.
-    pub(super) growth: usize,
     /// What it is suspended for; none if its slice was over.
     pub(super) conflict: Option<Conflict>,
 }
@@ -121,7 +120,9 @@ impl Runner {
         let least = HEAP_MIN.min(available / 3 * 2).max(HEAP_MIN / 4);
         let most = (available / 3).max(least).min(BUDGET.share(Share::Request).max(HEAP_MIN / 4));
 
-        self.vm.meter_growth(|bytes| headroom::obtain(bytes) || headroom::growth() + bytes <= HEAP_MIN / 4);
+        self.vm.meter_growth(|bytes| {
+            headroom::reserve(bytes, OnShortage::Evict).is_ok() || headroom::growth() + bytes <= HEAP_MIN / 4
+        });
         // In steps, so that it seldom changes.
         self.vm.set_limit(settings.lua_memory_limit.min(most & !((1 << 20) - 1)));
     }

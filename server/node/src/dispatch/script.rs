@@ -33,6 +33,7 @@ use super::{account, execute, receipt, track};
 use crate::clients::monitors::Sender;
 use crate::state::deferral::{Blocker, Condition, Flow};
 use crate::state::session::Session;
+use crate::sys::headroom::OnShortage;
 use crate::sys::{allocator, headroom};
 use crate::telemetry::slowlog::abridged;
 
@@ -86,7 +87,7 @@ impl Batch<'_> {
         };
         if flow == Flow::Suspended {
             // The job and the waiting connection each keep the arguments.
-            headroom::obtain(2 * args.bytes());
+            let _ = headroom::reserve(2 * args.bytes(), OnShortage::Evict);
             return self.suspend(runner, Work::script(spec, args, self.tally.started));
         }
         receipt::end(thread, self.session, reply, begin);
@@ -203,7 +204,7 @@ impl Batch<'_> {
         };
         self.session.executing = executing;
         let Outcome::Done { counted } = outcome else {
-            rules.growth = headroom::growth();
+            headroom::begin_exemption();
             runner.account(&node.scripts);
             return Flow::Suspended;
         };

@@ -28,7 +28,7 @@ use crate::effects::tap::Tap;
 use crate::state::Node;
 use crate::state::stepper::queue::{Queue, Work};
 use crate::sys::data_clock::Offsets;
-use crate::sys::headroom;
+use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::counters::ThreadCounters;
 
 /// What the tasks of one thread share.
@@ -94,7 +94,7 @@ impl Thread {
     #[inline]
     pub(super) fn end_atomic(&self) {
         self.in_use.borrow_mut().clear();
-        headroom::set_writing(false);
+        headroom::end_request();
     }
 
     /// The routes by the newest topology.
@@ -217,10 +217,10 @@ impl EngineSide {
             .context(now, tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
         cx.can_allocate = match thread.node.effects.disk.is_logging() {
-            _ if sees_expired => headroom::can_apply,
+            _ if sees_expired => |bytes| headroom::reserve_for_primary(bytes).is_ok(),
             // The engine asks for a result and one copy. The append log makes another.
-            true => |bytes| headroom::admit_working(bytes.saturating_add(bytes / 8 * 5)),
-            false => headroom::admit_working,
+            true => |bytes| headroom::reserve(bytes.saturating_add(bytes / 8 * 5), OnShortage::Retry).is_ok(),
+            false => |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok(),
         };
         cx.request = self.request.as_ref();
         cx.report_reads(thread.node.effects.is_recorded());

@@ -40,6 +40,7 @@ use crate::clients::admit_registrations;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::{Replies, Session};
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 
@@ -153,7 +154,9 @@ impl<'a> Batch<'a> {
             let watching = self.session.multi.watching.take();
             let begin = reply.mark();
             self.session.executing = true;
-            headroom::set_writing(queue.writes());
+            if queue.writes() {
+                headroom::request(|memory| memory.note_write());
+            }
             let flow = execute::serve(self, reply, |batch, reply| {
                 route::queue_here(&batch.env, batch.session, &queue)?;
                 match queue.fits_under_locks() {
@@ -298,7 +301,7 @@ impl<'a> Batch<'a> {
         receipt::begin(thread, self.session);
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
         if flow == Flow::Suspended {
-            headroom::obtain(reply.len_since(begin));
+            let _ = headroom::reserve(reply.len_since(begin), OnShortage::Evict);
             let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
             reply.refuse(begin);
             reply.rewind(begin);

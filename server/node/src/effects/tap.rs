@@ -22,7 +22,7 @@ use self::receipts::Group;
 use super::Effects;
 use super::invalidator::Invalidator;
 use crate::effects::log::lane::Lane;
-use crate::sys::headroom;
+use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::counters::ThreadCounters;
 
 /// What changes more than so many bytes of records is not kept together.
@@ -155,10 +155,12 @@ impl Tap {
         // The append log's queue takes a copy, with an eighth to spare.
         let copy = if disk.is_logging() { len + len / 8 } else { 0 };
         let fits = (disk.is_logging() || self.effects.logs_groups() || gathered.is_stamped())
-            && headroom::obtain_to_finish(
+            && headroom::reserve(
                 copy.next_multiple_of(headroom::LARGE)
                     + gathered.records.growth_for(effect).map_or(0, |size| size - gathered.records.len()),
-            );
+                OnShortage::Overdraw,
+            )
+            .is_ok();
         if disk.is_logging() && !fits {
             disk.log.detach();
             self.log_piece(gathered);
@@ -178,7 +180,7 @@ impl Tap {
             return;
         }
         // The record is written either way, and `pass_on` checks for Redis replicas.
-        headroom::obtain_to_finish(effect.weight());
+        let _ = headroom::reserve(effect.weight(), OnShortage::Overdraw);
         if self.effects.is_recorded() && self.joined.load(Ordering::Relaxed) > 0 {
             let mut gathered = self.gathered.lock();
             self.has_gathered.store(true, Ordering::Relaxed);
@@ -189,7 +191,7 @@ impl Tap {
                 if len >= headroom::LARGE
                     && let Some(size) = gathered.records.growth_for(effect)
                 {
-                    headroom::obtain_to_finish(size - len);
+                    let _ = headroom::reserve(size - len, OnShortage::Overdraw);
                 }
                 gathered.records.push(db, slot, effect);
             }
@@ -229,7 +231,7 @@ impl Tap {
         let bytes = unit.bytes();
         let needed = if is_complete { bytes * self.effects.feed.copies() } else { headroom::LARGE };
         let fits = bytes * UNIT_COPIES <= headroom::available_in_system()
-            && (headroom::obtain_to_finish(needed) || bytes < headroom::LARGE);
+            && (headroom::reserve(needed, OnShortage::Overdraw).is_ok() || bytes < headroom::LARGE);
         if !fits {
             tracing::warn!(
                 bytes,
@@ -265,7 +267,7 @@ impl EffectSink for Tap {
     }
 
     fn reserve(&self, bytes: usize) {
-        headroom::obtain_to_finish(bytes);
+        let _ = headroom::reserve(bytes, OnShortage::Overdraw);
     }
 
     #[inline]
@@ -282,7 +284,7 @@ impl EffectSink for Tap {
             self.has_gathered.store(false, Ordering::Relaxed);
             let mut gathered = self.gathered.lock();
             if self.effects.disk.is_logging() {
-                headroom::obtain_to_finish(gathered.records.len());
+                let _ = headroom::reserve(gathered.records.len(), OnShortage::Overdraw);
             }
             match self.effects.is_closed() {
                 true => *gathered = Group::default(),

@@ -29,7 +29,6 @@ use std::task::Poll;
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::resp::Decoder;
-use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::task::{spawn_local, yield_now};
 
 pub(super) use self::moving::Moving;
@@ -351,10 +350,10 @@ impl<'a> Connection<'a> {
         if let Turn::Done { .. } = turn { Turn::Done { drained: !socket.input.is_ready() } } else { turn }
     }
 
-    fn turn_of_request(&mut self, args: &OwnedArgs) -> Turn {
+    fn turn_of_request(&mut self, request: Deferred) -> Turn {
         let Self { thread, session, .. } = self;
         let Scratch { replies, engine, .. } = &mut *thread.scratch.borrow_mut();
-        Batch::new(thread, session, engine).attaching().run_again(args, replies)
+        Batch::new(thread, session, engine).attaching().run_again(request, replies)
     }
 
     /// Sends the replies of the turn, and what was pushed meanwhile.
@@ -396,8 +395,7 @@ impl<'a> Connection<'a> {
 
     /// Runs a command that was held back, or that has to be routed again; it may have to wait once more.
     async fn run_again(&mut self, request: Deferred) -> Result<Turn, Closed> {
-        let turn = self.turn_of_request(&request.args);
-        drop(request);
+        let turn = self.turn_of_request(request);
         if !self.may_send() {
             self.hold().await?;
         }

@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt;
 
 use super::wire::Wire;
 use crate::dispatch::thread::READ_LEN;
-use crate::sys::headroom;
+use crate::sys::headroom::{self, OnShortage};
 use crate::sys::memory::{BUDGET, Exempt};
 
 /// The most that one read adds, and that one batch is offered beyond an incomplete request.
@@ -153,7 +153,7 @@ impl Input {
         if more == 0 {
             return Some(Exempt::default());
         }
-        if !headroom::can_take(more) {
+        if headroom::reserve(more, OnShortage::Exceed).is_err() {
             return None;
         }
         let growth = Exempt::new(more);
@@ -165,7 +165,7 @@ impl Input {
             return Some(Exempt::default());
         }
         let (growth, mut bytes) = (Exempt::new(size), Vec::new());
-        if !headroom::can_take(size) || bytes.try_reserve_exact(size).is_err() {
+        if headroom::reserve(size, OnShortage::Exceed).is_err() || bytes.try_reserve_exact(size).is_err() {
             return None;
         }
         bytes.extend_from_slice(&self.bytes[self.start..]);

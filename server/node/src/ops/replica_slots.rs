@@ -225,7 +225,7 @@ fn send_keys(node: &Node, pieces: UnboundedReceiver<Piece>) -> io::Result<()> {
 }
 
 fn admit(bytes: usize) -> bool {
-    bytes < headroom::LARGE || headroom::wait_for(bytes)
+    headroom::reserve(bytes, headroom::LONG_WAIT).is_ok()
 }
 
 /// Reads the snapshot, and obtains the memory for a large key, which the parser holds whole.

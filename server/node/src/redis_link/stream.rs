@@ -150,7 +150,11 @@ impl Open {
         let is_buffered = effects.feed.is_relaying() && (db.is_none() || self.len > 0);
         let needed = self.bytes.len() + bytes.len();
         let _reserved = headroom::scope();
-        if is_inline || (is_buffered && needed > self.bytes.capacity() && !headroom::can_apply(2 * needed)) {
+        if is_inline
+            || (is_buffered
+                && needed > self.bytes.capacity()
+                && headroom::reserve_for_primary(2 * needed).is_err())
+        {
             effects.feed.stop_relaying();
         } else if is_buffered {
             self.bytes.extend_from_slice(bytes);

@@ -310,7 +310,10 @@ fn wait_for_memory(bytes: usize) {
     let _promised = headroom::scope();
     let began = clock::monotonic();
     for _ in 0..MEMORY_ATTEMPTS {
-        if headroom::wait_for(bytes) || !BUDGET.limits().evicts || began.elapsed() > MEMORY_TIMEOUT {
+        if headroom::reserve(bytes, headroom::LONG_WAIT).is_ok()
+            || !BUDGET.limits().evicts
+            || began.elapsed() > MEMORY_TIMEOUT
+        {
             return;
         }
     }

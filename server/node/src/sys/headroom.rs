@@ -1,91 +1,169 @@
-//! The memory that a thread takes in the middle of its work. The engine and the interpreter ask through plain function pointers, so
-//! the state of the running request is the thread's.
+//! The memory of the request that a thread is running.
 //!
-//! A thread is promised a large amount before it allocates, and its allocations use the promise up. If the memory is not free:
-//!
-//! - work that has changed nothing [fails](can_allocate), and its client waits for a reservation and runs it again;
-//! - work that cannot be repeated [blocks its thread](obtain), which evicts other keys meanwhile.
+//! The engine and the interpreter ask for memory through plain function pointers, so the request lends its [`RequestMemory`] to the
+//! thread while it runs. A request that waits, or whose script is suspended, takes it back.
 
-use std::cell::{Cell, RefCell};
-use std::task::Waker;
-use std::thread;
+use std::cell::RefCell;
 use std::time::Duration;
+use std::{mem, thread};
 
-pub(crate) use nuthatch_budget::LARGE;
-
-use nuthatch_budget::{Admission, Lane, Load, ProcessState, RESERVED_FROM, Share};
+use nuthatch_budget::{Admission, BLOCK_TIMEOUT, EVICTION_TIMEOUT, Share, Shortage};
+pub(crate) use nuthatch_budget::{LARGE, OnShortage};
 
 use super::allocator::{self, ExemptGrowth};
-use super::memory::{self, BUDGET, Reservation};
+use super::memory::{self, BUDGET, Host};
 use super::{clock, slabs};
+
+/// For a thread that holds a lock which others need, or that renews a lease.
+pub(crate) const SHORT_WAIT: OnShortage = OnShortage::Wait(EVICTION_TIMEOUT);
+
+/// For as long as other threads make progress.
+pub(crate) const LONG_WAIT: OnShortage = OnShortage::Wait(BLOCK_TIMEOUT);
 
 /// A blocked thread looks again after this time.
 const PAUSE: Duration = Duration::from_micros(500);
 
-/// One that applies another node's data goes on after so many pauses.
+/// A thread that applies another node's data goes on after so many pauses.
 const APPLY_PAUSES_MAX: usize = 1000;
 
-/// How long a thread blocks at most.
-const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) type RequestMemory = nuthatch_budget::RequestMemory<'static, Host>;
 
-/// How long it queues behind another, which may be waiting for one of its locks.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long it waits for other threads to evict what it cannot.
-const EVICTION_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// Evicts beside the thread's running request for a while, given whether that has written.
-/// Returns false if no key that must go is within its reach.
+/// See [`nuthatch_budget::Thread::evict`].
 pub(crate) type Evictor = Box<dyn FnMut(bool) -> bool>;
 
-/// What a request keeps once it has asked for much.
-struct Request {
-    /// It may yet fail, so `maxmemory` evicts no key for it.
-    _exempt: ExemptGrowth,
-    reservation: Option<Reservation>,
-    /// Its growth in earlier time slices.
-    earlier: usize,
-    /// Nothing more could be freed for it.
-    has_waited_in_vain: bool,
+struct Running {
+    /// Absent until the request needs it.
+    memory: Option<RequestMemory>,
+    /// The request may yet fail, so `maxmemory` evicts no key for its growth.
+    exempt: Option<ExemptGrowth>,
+    thread: ThisThread,
 }
 
-thread_local! {
-    static REQUEST: RefCell<Option<Request>> = const { RefCell::new(None) };
-    /// Whether that is present. Unlike it, this is read without a check for the thread's end.
-    static HAS_REQUEST: Cell<bool> = const { Cell::new(false) };
-    /// What the request would have needed in all when it was last refused.
-    static LACKED: Cell<usize> = const { Cell::new(0) };
-    /// If the batch is one request that has waited for a reservation, its size.
-    static ADMITTED: Cell<usize> = const { Cell::new(0) };
-    /// The running script or transaction has begun to write.
-    static IS_WRITING: Cell<bool> = const { Cell::new(false) };
-    static EVICTOR: Cell<Option<Evictor>> = const { Cell::new(None) };
+struct ThisThread {
+    evictor: Option<Evictor>,
 }
 
-fn request<R>(work: impl FnOnce(&mut Request) -> R) -> R {
-    HAS_REQUEST.set(true);
-    let new = || Request {
-        _exempt: allocator::exempt_growth(),
-        reservation: None,
-        earlier: 0,
-        has_waited_in_vain: false,
-    };
-    REQUEST.with_borrow_mut(|request| work(request.get_or_insert_with(new)))
+impl Running {
+    const IDLE: Self = Self { memory: None, exempt: None, thread: ThisThread { evictor: None } };
 }
 
-/// This thread's commands are done: what they left counts as data from now on.
-#[inline]
-pub(crate) fn end_request() {
-    if HAS_REQUEST.take() {
-        REQUEST.take();
+thread_local!(static RUNNING: RefCell<Running> = const { RefCell::new(Running::IDLE) });
+
+impl nuthatch_budget::Thread for ThisThread {
+    fn promised(&self) -> usize {
+        allocator::own_reserved()
+    }
+
+    fn set_promised(&mut self, bytes: usize) {
+        allocator::set_own_reserved(bytes);
+    }
+
+    fn growth(&self) -> isize {
+        allocator::own_growth()
+    }
+
+    fn system_has(&self, bytes: usize) -> bool {
+        BUDGET.process.system.has(bytes)
+    }
+
+    fn evict(&mut self, has_written: bool) -> bool {
+        self.evictor.as_mut().is_some_and(|evict| allocator::without_exemption(|| evict(has_written)))
+    }
+
+    fn pause(&mut self) {
+        pause();
+    }
+
+    fn now(&self) -> Duration {
+        clock::since_epoch()
     }
 }
 
-/// Also ends the thread's promises. Every batch of commands ends with it.
+fn pause() {
+    slabs::flush_cache();
+    thread::sleep(PAUSE);
+}
+
+pub(crate) fn new_request() -> RequestMemory {
+    RequestMemory::new(&BUDGET)
+}
+
+/// Has so many bytes promised to this thread, until it has allocated them or [releases](release) them.
+#[inline]
+pub(crate) fn reserve(bytes: usize, on_shortage: OnShortage) -> Result<(), Shortage> {
+    if bytes < on_shortage.threshold() { Ok(()) } else { reserve_large(bytes, on_shortage) }
+}
+
+#[cold]
+fn reserve_large(bytes: usize, on_shortage: OnShortage) -> Result<(), Shortage> {
+    // An eviction reserves for its own records meanwhile.
+    let mut running = RUNNING.replace(Running::IDLE);
+    if matches!(on_shortage, OnShortage::Retry | OnShortage::Evict) {
+        running.exempt.get_or_insert_with(allocator::exempt_growth);
+    }
+    let outcome =
+        running.memory.get_or_insert_with(new_request).reserve(bytes, on_shortage, &mut running.thread);
+    RUNNING.set(running);
+    outcome
+}
+
+/// Lends out the running request's memory.
+pub(crate) fn request<R>(work: impl FnOnce(&mut RequestMemory) -> R) -> R {
+    RUNNING.with_borrow_mut(|running| work(running.memory.get_or_insert_with(new_request)))
+}
+
+/// By how much the running request has grown since it first asked for much, or since its script began.
+pub(crate) fn growth() -> usize {
+    request(|memory| memory.growth(&ThisThread { evictor: None }))
+}
+
+/// Keeps the thread's exemption, and with it the count of its growth, until the batch ends.
+pub(crate) fn begin_exemption() {
+    RUNNING.with_borrow_mut(|running| _ = running.exempt.get_or_insert_with(allocator::exempt_growth));
+}
+
+/// The running request waits or is suspended.
+#[cold]
+pub(crate) fn take_request() -> RequestMemory {
+    RUNNING.with_borrow_mut(|running| {
+        let mut memory = running.memory.take().unwrap_or_else(new_request);
+        memory.end_slice(&running.thread);
+        memory
+    })
+}
+
+/// A suspended request gets its next time slice.
+pub(crate) fn resume_request(memory: RequestMemory) {
+    RUNNING.with_borrow_mut(|running| {
+        running.memory = Some(memory);
+        running.exempt.get_or_insert_with(allocator::exempt_growth);
+    });
+}
+
+/// A request runs again after a wait.
+pub(crate) fn retry_request(mut memory: RequestMemory) {
+    RUNNING.with_borrow_mut(|running| {
+        memory.begin_attempt(&mut running.thread);
+        running.memory = Some(memory);
+    });
+}
+
+/// What this thread's commands have left counts as data from now on.
+#[inline]
+pub(crate) fn end_exemption() {
+    RUNNING.with_borrow_mut(|running| running.exempt = None);
+}
+
+/// The next request of the batch begins afresh.
+#[inline]
+pub(crate) fn end_request() {
+    RUNNING.with_borrow_mut(|running| running.memory = None);
+}
+
+/// Ends the request, its exemption and the thread's promises. Every batch of commands ends with it.
 #[inline]
 pub(crate) fn release() {
-    end_request();
-    ADMITTED.set(0);
+    RUNNING.with_borrow_mut(|running| (running.memory, running.exempt) = (None, None));
     drop(Scope(0));
 }
 
@@ -107,55 +185,9 @@ impl Drop for Scope {
     }
 }
 
-pub(crate) fn set_evictor(evictor: Evictor) {
-    EVICTOR.set(Some(evictor));
-}
-
-/// While it lasts, the thread evicts nothing in the middle of a request.
-pub(crate) struct SuspendedEvictor(Option<Evictor>);
-
-pub(crate) fn suspend_evictor() -> SuspendedEvictor {
-    SuspendedEvictor(EVICTOR.take())
-}
-
-impl Drop for SuspendedEvictor {
-    fn drop(&mut self) {
-        EVICTOR.set(self.0.take());
-    }
-}
-
-#[inline]
-pub(crate) fn set_writing(is_writing: bool) {
-    IS_WRITING.set(is_writing);
-    if !is_writing && HAS_REQUEST.get() {
-        request(|request| request.reservation = None);
-    }
-}
-
-pub(crate) fn is_writing() -> bool {
-    IS_WRITING.get()
-}
-
-/// The request runs again, after its client has waited for so many bytes. With 0 it has waited in vain, and takes what is free.
-pub(crate) fn resume_after_wait(bytes: usize) {
-    ADMITTED.set(if bytes == 0 { usize::MAX } else { bytes });
-    promise(bytes, || BUDGET.available());
-}
-
-/// A script that has grown by so much gets its next time slice.
-pub(crate) fn resume_script(growth: usize) {
-    request(|request| request.earlier = growth);
-}
-
-/// By how much the request has grown since it first asked for much, or since its script began.
-pub(crate) fn growth() -> usize {
-    request(|request| request.earlier.saturating_add_signed(allocator::own_growth()))
-}
-
-/// How much the request needs, if it was refused since the last call; otherwise 0.
-#[inline]
-pub(crate) fn take_lacked() -> usize {
-    LACKED.take()
+/// Returns the previous one.
+pub(crate) fn set_evictor(evictor: Option<Evictor>) -> Option<Evictor> {
+    RUNNING.with_borrow_mut(|running| mem::replace(&mut running.thread.evictor, evictor))
 }
 
 /// How many more bytes this thread may allocate at once.
@@ -179,187 +211,9 @@ pub(crate) fn can_buffer(estimate: usize) -> bool {
         || estimate <= available_in_system().min(BUDGET.share(Share::Estimate))
 }
 
-/// Callers ask for their whole remaining need, so a new promise includes the thread's last one.
-#[cold]
-fn promise(bytes: usize, free: fn() -> u64) -> bool {
-    let more = bytes.saturating_sub(allocator::own_reserved());
-    if more == 0 {
-        return true;
-    }
-    let _one = BUDGET.process.admission.lock();
-    BUDGET.measure();
-    let fits = more as u64 <= free() && BUDGET.process.system.has(bytes);
-    if fits {
-        allocator::set_own_reserved(bytes);
-    }
-    fits
-}
-
-/// Whether this thread may allocate so many bytes without a wait. If so, they are promised until it has, or until [`release`].
-#[inline]
-pub(crate) fn can_allocate(bytes: usize) -> bool {
-    bytes < LARGE || promise(bytes, || BUDGET.unreserved())
-}
-
-/// The same for bytes that `memory-limit` has admitted already, or must not refuse.
-#[inline]
-pub(crate) fn can_take(bytes: usize) -> bool {
-    bytes < LARGE || promise(bytes, || u64::MAX)
-}
-
-/// Like [`can_allocate`], for memory that the running command can do without.
-pub(crate) fn can_allocate_working(bytes: usize) -> bool {
-    bytes < LARGE || request(|_| can_allocate(bytes))
-}
-
-/// The same for the working memory of a command that can run again.
-#[inline]
-pub(crate) fn admit_working(bytes: usize) -> bool {
-    bytes < LARGE || admit_or_note(bytes)
-}
-
-/// The same for the growth of its reply. Small replies add up too if their clients are slow.
-pub(crate) fn admit_reply(bytes: usize) -> bool {
-    bytes < RESERVED_FROM || admit_or_note(bytes)
-}
-
-#[cold]
-fn admit_or_note(bytes: usize) -> bool {
-    let needed = bytes.saturating_add_signed(allocator::own_growth().max(0));
-    let outgrows_share = (ADMITTED.get()..needed).contains(&BUDGET.share(Share::SmallRequests));
-    let must_queue = (ADMITTED.get() == 0 && BUDGET.has_load(Load::Full))
-        || (outgrows_share && BUDGET.has_load(Load::Led));
-    let fits = !must_queue && request(|_| can_allocate(bytes));
-    if !fits && BUDGET.process_limit().is_some() {
-        LACKED.set(needed);
-    }
-    fits
-}
-
-/// Like [`can_allocate`], but evicts and blocks until the bytes are free. The thread holds its execution guard.
-#[inline]
-pub(crate) fn obtain(bytes: usize) -> bool {
-    bytes < LARGE || obtain_large(bytes, IS_WRITING.get())
-}
-
-/// The same for a command that has begun to write.
-#[inline]
-pub(crate) fn obtain_to_finish(bytes: usize) -> bool {
-    bytes < LARGE || obtain_large(bytes, true)
-}
-
-/// The same before each command of a script or transaction, whose small allocations add up.
-#[inline]
-pub(crate) fn obtain_for_step(bytes: usize) -> bool {
-    let is_short = BUDGET.process_limit().is_some() && {
-        BUDGET.measure_if_due();
-        available() < LARGE + bytes
-    };
-    obtain(if is_short { 2 * LARGE + bytes } else { bytes }) && !is_system_exhausted()
-}
-
-/// What a running request leaves free if it can. The kernel's figure misses buffers that are allocated and not yet written.
-fn running_margin() -> u64 {
-    BUDGET.process_limit().map_or(0, |limit| 2 * Share::Step.of(limit))
-}
-
-#[cold]
-fn obtain_large(bytes: usize, is_writing: bool) -> bool {
-    let growth = growth();
-    if promise(bytes, || BUDGET.available().saturating_sub(running_margin())) {
-        return true;
-    }
-    // Estimates are up to twice the need.
-    let is_too_large =
-        bytes / 2 > BUDGET.share(Share::Request) || growth + bytes / 2 > BUDGET.share(Share::Estimate);
-    if is_too_large || BUDGET.process_limit().is_none() {
-        return promise(bytes, || BUDGET.available());
-    }
-    if !request(|request| request.has_waited_in_vain) {
-        let mut reservation = request(|request| request.reservation.take())
-            .unwrap_or_else(|| BUDGET.reservation(Lane::Running));
-        let mut evictor = suspend_evictor();
-        let evict =
-            || evictor.0.as_mut().is_some_and(|evict| allocator::without_exemption(|| evict(is_writing)));
-        if block(&mut reservation, growth, bytes, evict, BLOCK_TIMEOUT) {
-            // A script or transaction keeps its place, so that it finishes before others grow.
-            request(|request| request.reservation = IS_WRITING.get().then_some(reservation));
-            return true;
-        }
-        request(|request| request.has_waited_in_vain = true);
-    }
-    promise(bytes, || BUDGET.available()) || (is_writing && can_overdraw(bytes))
-}
-
-/// The last resort of work whose failure would lose data.
-pub(crate) fn can_overdraw(bytes: usize) -> bool {
-    promise(bytes, || BUDGET.overdraft())
-}
-
-/// Like [`obtain`], for a thread that may hold any lock or renew a lease. It evicts nothing itself.
-pub(crate) fn wait_briefly(bytes: usize) -> bool {
-    bytes < LARGE || wait(bytes, EVICTION_TIMEOUT)
-}
-
-/// The same for a primary's data, which `memory-limit` delays until the primary's evictions have freed their memory.
-pub(crate) fn can_apply(bytes: usize) -> bool {
-    wait_for(bytes) || can_take(bytes)
-}
-
-/// The same for as long as other threads make progress.
-pub(crate) fn wait_for(bytes: usize) -> bool {
-    bytes < LARGE || wait(bytes, BLOCK_TIMEOUT)
-}
-
-fn wait(bytes: usize, timeout: Duration) -> bool {
-    if promise(bytes, || BUDGET.available()) {
-        return true;
-    }
-    if BUDGET.process_limit().is_none() || bytes > BUDGET.share(Share::Estimate) {
-        return false;
-    }
-    let mut reservation = BUDGET.reservation(Lane::Running);
-    // It does not queue, because the leader may be this very thread.
-    reservation.hold(bytes as u64 + running_margin());
-    block(&mut reservation, 0, bytes, || false, timeout)
-}
-
-fn block(
-    reservation: &mut Reservation,
-    held: usize,
-    bytes: usize,
-    mut evict: impl FnMut() -> bool,
-    timeout: Duration,
-) -> bool {
-    let began = clock::monotonic();
-    let mut last_progress = began;
-    let mut least_data = u64::MAX;
-    while began.elapsed() < timeout && last_progress.elapsed() < EVICTION_TIMEOUT {
-        // Each wait may take a compaction, so a request that keeps growing asks for longer steps.
-        let more = bytes.saturating_sub(allocator::own_reserved()).max(held / 4) as u64 + running_margin();
-        match reservation.poll(held as u64, more, clock::since_epoch(), Waker::noop()) {
-            Admission::Run if promise(bytes, || BUDGET.available()) => {
-                reservation.spend(more);
-                return true;
-            }
-            Admission::Run if !BUDGET.process.system.has(bytes) => return false,
-            Admission::Refuse => return false,
-            Admission::Run | Admission::Wait => {}
-        }
-        let is_queued = reservation.is_queued();
-        if is_queued && began.elapsed() > QUEUE_TIMEOUT {
-            reservation.hold(held as u64 + more);
-        }
-        let state = BUDGET.process_state();
-        let is_reclaiming = state != ProcessState::Evicting && !state.is_stalled();
-        if evict() || is_queued || is_reclaiming || BUDGET.data() < least_data {
-            least_data = least_data.min(BUDGET.data().saturating_sub(RESERVED_FROM as u64));
-            last_progress = clock::monotonic();
-        }
-        slabs::flush_cache();
-        thread::sleep(PAUSE);
-    }
-    false
+/// Reserves for a primary's data, which `memory-limit` only delays until the primary's evictions have freed their memory.
+pub(crate) fn reserve_for_primary(bytes: usize) -> Result<(), Shortage> {
+    reserve(bytes, LONG_WAIT).or_else(|_| reserve(bytes, OnShortage::Exceed))
 }
 
 /// Whether another node's data should wait, because the controller is freeing memory. Such data is never refused.
@@ -378,7 +232,6 @@ pub(crate) fn pause_applying() {
         if !must_pause_applying() {
             return;
         }
-        slabs::flush_cache();
-        thread::sleep(PAUSE);
+        pause();
     }
 }

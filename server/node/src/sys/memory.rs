@@ -25,7 +25,6 @@ use super::system_memory::System;
 
 pub(crate) static BUDGET: Budget<Host> = Budget::new(Host {
     system: System::new(),
-    admission: Mutex::new(()),
     reclaimer: Mutex::new(None),
     stepped: Notify::const_new(),
     eviction_due: Notify::const_new(),
@@ -37,8 +36,6 @@ pub(crate) type Reservation = nuthatch_budget::Reservation<'static, Host>;
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(super) system: System,
-    /// Held while a thread takes free memory, so that two never count on the same.
-    pub(super) admission: Mutex<()>,
     /// The thread that steps the controller.
     pub(super) reclaimer: Mutex<Option<Thread>>,
     pub(crate) stepped: Notify,

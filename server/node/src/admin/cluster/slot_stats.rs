@@ -5,7 +5,6 @@
 
 use std::cmp::Reverse;
 
-use nuthatch_engine::Engine;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
@@ -37,7 +36,11 @@ const ON_REQUEST: [(&str, Metric); 2] =
 const KEYS_MEASURED: usize = 8192;
 const KEYS_PER_LOCK: usize = 256;
 
-fn memory(engine: &Engine, db: usize, slot: Slot) -> u64 {
+fn memory(call: &Call<'_>, db: usize, slot: Slot) -> u64 {
+    let (engine, count) = (&call.node.engine, call.report.count_keys_in_slot(db, slot));
+    if count == 0 {
+        return 0;
+    }
     let (mut cursor, mut keys, mut bytes) = (0, 0, 0);
     loop {
         cursor = engine.scan_all_sizes(db, slot, cursor, KEYS_PER_LOCK, |_, _, size| {
@@ -47,7 +50,7 @@ fn memory(engine: &Engine, db: usize, slot: Slot) -> u64 {
             return bytes as u64;
         }
         if keys >= KEYS_MEASURED {
-            return (bytes as f64 / keys as f64 * engine.count_keys_in_slot(db, slot) as f64) as u64;
+            return (bytes as f64 / keys as f64 * count as f64) as u64;
         }
     }
 }
@@ -57,9 +60,7 @@ impl Metric {
         let usage = &call.handle.replication().usage;
         match self {
             Self::Keys => call.count_keys(slot) as u64,
-            Self::Memory => {
-                (0..call.node.engine.databases()).map(|db| memory(&call.node.engine, db, slot)).sum()
-            }
+            Self::Memory => (0..call.node.engine.databases()).map(|db| memory(call, db, slot)).sum(),
             Self::Cost(cost @ Cost::Nanoseconds) => usage.get(slot, cost) / 1000,
             Self::Cost(cost @ (Cost::BytesIn | Cost::BytesOut | Cost::Requests)) => usage.get(slot, cost),
         }

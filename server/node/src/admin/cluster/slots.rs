@@ -35,7 +35,7 @@ const KEYS_MAX: usize = 1 << 20;
 pub(super) fn count_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
     let slot = words::slot_of(words::integer(call.args.at(2))?).ok_or("ERR Invalid slot")?;
     let seen = is_seen(call, slot);
-    reply.count(if seen { call.node.engine.count_keys_in_slot(call.db, slot) } else { 0 });
+    reply.count(if seen { call.report.count_keys_in_slot(call.db, slot) } else { 0 });
     Ok(())
 }
 
@@ -51,7 +51,7 @@ pub(super) fn get_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(
         return Err("ERR Invalid slot or number of keys".to_owned());
     };
     let count = if is_seen(call, slot) { count.min(KEYS_MAX) } else { 0 };
-    let keys = call.node.engine.keys_in_slot(call.db, slot, count);
+    let keys = call.report.keys_in_slot(call.db, slot, count);
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));
     Ok(())

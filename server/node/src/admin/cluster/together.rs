@@ -7,6 +7,7 @@
 
 use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::topology::{NodeState, SlotRange};
+use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -74,7 +75,8 @@ fn part(node: &Node, session: &mut Session, view: &View, spec: &CommandSpec, arg
     let Handler::Node(command) = spec.handler else { return Part::Refused(NOT_ALLOWED.to_owned()) };
     let mut said = Vec::new();
     let mut reply = ReplyWriter::new(&mut said, session.protocol());
-    let call = admin::Call { node, session, now: clock::now(), args };
+    let call =
+        admin::Call { node, session, now: clock::now(), args, report: &node.engine.report(OnBusy::Wait) };
     if admin::run(command, call, &mut reply) == Flow::Done {
         return Part::Said(said);
     }

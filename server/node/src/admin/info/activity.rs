@@ -25,8 +25,7 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
     let disconnected = |limit| source.node.clients.budget.disconnections(limit);
     let defrag = source.node.freeing.control.defrag.progress();
     let tracking = source.node.effects.tracking.counts();
-    let stale =
-        if source.may_lock { source.node.engine.stale_percentages(source.node.time()) } else { [0.0; 2] };
+    let stale = if source.may_lock { source.report.stale_percentages(source.node.time()) } else { [0.0; 2] };
     page.section("Stats");
     page.fields(&[
         ("total_connections_received", &received),

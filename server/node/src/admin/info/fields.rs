@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use nuthatch_cluster::views;
+use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::{SECTIONS, Source, page};
@@ -18,6 +19,7 @@ impl Fields {
     pub(crate) fn read(node: &Node, census: Option<&Census>) -> Self {
         let source = Source {
             node,
+            report: &node.engine.report(OnBusy::Wait),
             client: None,
             now: clock::now(),
             databases: census.map(|census| census.databases.clone()).unwrap_or_default().into(),

@@ -136,7 +136,7 @@ pub(super) fn clients(page: &mut Page, source: &Source<'_>) {
         ("paused_timeout_milliseconds", &pause_left),
     ]);
     if source.may_lock {
-        page.field("total_watched_keys", if watching > 0 { source.node.engine.watched_keys() } else { 0 });
+        page.field("total_watched_keys", if watching > 0 { source.report.watched_keys() } else { 0 });
     }
     // Tools take these fields on a server without a cluster for the sign of a proxy port.
     if source.node.in_cluster() && source.node.config.settings().service.ports().next().is_some() {
@@ -217,7 +217,7 @@ pub(super) fn keyspace(page: &mut Page, source: &Source<'_>) {
             let (keys, expires, ttl) = (stats.keys, stats.expires, stats.avg_ttl);
             let mut line = format!("keys={keys},expires={expires},avg_ttl={ttl}");
             if has_subexpiry {
-                line += &format!(",subexpiry={}", source.node.engine.expiring_hashes(db));
+                line += &format!(",subexpiry={}", source.report.expiring_hashes(db));
             }
             page.field(&format!("db{db}"), line);
         }

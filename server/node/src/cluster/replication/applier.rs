@@ -336,7 +336,7 @@ impl Target {
             }
             headroom::pause_applying();
             let _promised = headroom::scope();
-            headroom::can_apply(needed);
+            let _ = headroom::reserve_for_primary(needed);
             match work {
                 Work::Resync(step) => {
                     let _turn = seat.turn();

@@ -1,7 +1,9 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
 use nuthatch_budget::{Admission, Load, Share};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
+use nuthatch_proto::internal::command_table::{
+    CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand,
+};
 use nuthatch_proto::resp::Args;
 
 use crate::clients::pubsub::Kind;
@@ -12,8 +14,8 @@ use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::EngineSide;
 use crate::state::Node;
 use crate::state::session::Session;
-use crate::sys::headroom;
 use crate::sys::memory::BUDGET;
+use crate::sys::{clock, headroom};
 
 /// A shorter request takes the fast path, which reserves nothing.
 pub(in crate::dispatch) const RESERVES_FROM: usize = headroom::LARGE / 4;
@@ -74,7 +76,7 @@ pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) ->
     if queued >= RESERVES_FROM
         && command.args.bytes() < headroom::LARGE
         && !is_discarded
-        && session.wait.memory.must_wait_for(&session.client, needed.max(RESERVES_FROM))
+        && session.client.must_wait_for(needed.max(RESERVES_FROM))
     {
         return Ok(false);
     }
@@ -109,8 +111,7 @@ pub(in crate::dispatch) fn must_wait(
     }
     if flags.contains(Flags::DENYOOM) {
         // The backlog is about to shrink.
-        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !session.wait.memory.has_timed_out()
-        {
+        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !has_waited_enough() {
             return true;
         }
         let node = &env.thread.node;
@@ -119,21 +120,23 @@ pub(in crate::dispatch) fn must_wait(
         }
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
-        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args, &session.wait.memory);
+        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
     }
     if flags.contains(Flags::READONLY) {
-        return BUDGET.admit(false) == Admission::Wait && !session.wait.memory.has_timed_out();
+        return BUDGET.admit(false) == Admission::Wait && !has_waited_enough();
     }
     flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
+}
+
+fn has_waited_enough() -> bool {
+    headroom::request(|memory| memory.has_waited_enough(clock::since_epoch()))
 }
 
 /// Whether a command may have a large reply, and cannot be repeated once it knows.
 #[cold]
 fn may_force_reply(spec: &CommandSpec, args: Args<'_>) -> bool {
     match spec.handler {
-        Handler::Data(_) => {
-            args.len() > 2 && ["pop", "readgroup", "claim"].iter().any(|part| spec.name.contains(part))
-        }
+        Handler::Data(_) => args.len() > 2 && spec.traits.contains(Traits::LARGE_REPLY),
         Handler::Script(_) | Handler::Transaction(TransactionCommand::Exec) => true,
         Handler::Transaction(_) | Handler::Keyspace(_) | Handler::Node(_) | Handler::Container => false,
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nuthatch_budget::Account;
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
+use nuthatch_engine::internal::OnBusy;
 use nuthatch_lua::{Digest, Retention, Source};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Handler, KeyspaceCommand, NodeCommand, Routing, Targets,
@@ -125,7 +126,13 @@ pub(in crate::dispatch) fn apply(
         Control::Unwatch => session.end_transaction(&node.engine),
         Control::Query(query) => {
             queries::answer(
-                Call { node, session, now: env.now, args: args.skip(2) },
+                Call {
+                    node,
+                    session,
+                    now: env.now,
+                    args: args.skip(2),
+                    report: &node.engine.report(OnBusy::Wait),
+                },
                 query,
                 env.guard.is_some(),
                 replies,

@@ -15,6 +15,7 @@ use crate::dispatch::runner::{Isolation, Rules};
 use crate::dispatch::{account, execute, request, resolve};
 use crate::state::deferral::Flow;
 use crate::state::queue::NO_SLOT;
+use crate::sys::headroom::OnShortage;
 use crate::sys::{clock, headroom};
 
 /// How long a script runs before the other connections of its thread do.
@@ -103,7 +104,9 @@ impl Host for Commands<'_, '_> {
             isolation: self.isolation,
         });
         let most = self.batch.engine.settings.lua_memory_limit;
-        let mut writer = ReplyWriter::new(reply, protocol).up_to(most).metered(headroom::obtain);
+        let mut writer = ReplyWriter::new(reply, protocol)
+            .up_to(most)
+            .metered(|bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok());
         let begin = writer.mark();
         let outcome = request::run(self.batch, command, &mut origin, &mut writer, |batch, origin, reply| {
             execute::nested(batch, command, origin, reply)

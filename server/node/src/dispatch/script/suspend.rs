@@ -27,7 +27,8 @@ impl Batch<'_> {
         let (conditions, gathered) = (self.conditions(), self.env.thread.tap.set_aside());
         let suspended = &self.env.thread.suspended;
         suspended.jobs.borrow_mut().push_back(Job {
-            memory: None,
+            turn: None,
+            memory: headroom::take_request(),
             in_use: self.env.thread.in_use.take(),
             runner,
             work,
@@ -46,16 +47,12 @@ impl Batch<'_> {
         let frozen_time = self.engine.frozen_time;
         let (view, ledger) = (self.env.view.clone(), &self.engine.ledger);
         let (stake, deed) = (ledger.basis(), ledger.within());
-
-        let is_writing = headroom::is_writing();
-        Conditions { now, frozen_time, view, status, in_handover, stake, deed, is_writing }
+        Conditions { now, frozen_time, view, status, in_handover, stake, deed }
     }
 
     pub(in crate::dispatch) fn restore(&mut self, conditions: Conditions) {
-        headroom::set_writing(conditions.is_writing);
         let (stake, deed);
         Conditions {
-            is_writing: _,
             now: self.env.now,
             frozen_time: self.engine.frozen_time,
             view: self.env.view,

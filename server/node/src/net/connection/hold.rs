@@ -306,7 +306,7 @@ mod tests {
             if !self.connection.may_send() {
                 self.connection.hold().await.expect("it is open");
             }
-            self.connection.send(&crate::dispatch::Turn::Flush).expect("it is open");
+            self.connection.send().expect("it is open");
         }
 
         /// Sees to the command that is answered later, if there is one.

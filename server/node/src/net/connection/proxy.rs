@@ -49,7 +49,7 @@ impl Connection<'_> {
         loop {
             let reads = self.socket.reads;
             let turn = if let Some(request) = postponed.take() {
-                self.turn_of_request(&request.args)
+                self.turn_of_request(request)
             } else {
                 let mut next = pin!(self.next_turn());
                 poll_fn(|cx| {

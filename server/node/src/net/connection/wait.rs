@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use nuthatch_proto::internal::command_table::lookup;
-use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_proto::resp::ReplyWriter;
 use tokio::time::timeout;
 
 use super::{Closed, Connection};
@@ -22,9 +22,8 @@ use crate::dispatch::{Deferred, Turn, account, freshness, memory, migrate, wait_
 use crate::net::proxy::Links;
 use crate::net::socket::{OnEof, Socket};
 use crate::state::deferral::{Blocker, Condition, Deferral, Flow, Link, Rules, Task, TaskCall};
-use crate::state::memory_wait::MemoryWait;
 use crate::state::session::Session;
-use crate::sys::clock;
+use crate::sys::{clock, headroom};
 
 /// What follows a wait.
 pub(super) enum Resume {
@@ -43,12 +42,12 @@ impl Connection<'_> {
         };
         let turn = match deferral {
             Deferral::Retry(condition) => {
-                self.await_condition(condition, request.args.as_args()).await?;
+                self.await_condition(condition, &mut request).await?;
                 return Ok(Resume::Retry(request));
             }
             Deferral::Rewrite(args) => {
                 request.args = args;
-                self.session.wait.memory = MemoryWait::default();
+                request.memory = headroom::new_request();
                 return Ok(Resume::Retry(request));
             }
             Deferral::Finish(task, rules) => {
@@ -65,7 +64,7 @@ impl Connection<'_> {
         Ok(Resume::Turn(turn))
     }
 
-    async fn await_condition(&mut self, condition: Condition, args: Args<'_>) -> Result<(), Closed> {
+    async fn await_condition(&mut self, condition: Condition, request: &mut Deferred) -> Result<(), Closed> {
         let Self { thread, links, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
         let (on_eof, keeps_reservation) = match condition {
@@ -78,13 +77,13 @@ impl Connection<'_> {
             Condition::Unblocked(_) | Condition::Position => (OnEof::Continue, false),
         };
         if !keeps_reservation {
-            session.wait.memory = MemoryWait::default();
+            request.memory = headroom::new_request();
             if session.wait.stepper().is_none() {
                 socket.settle();
             }
         }
-        client.begin_wait(args.bytes());
-        let met = meet(condition, thread, *links, session, args);
+        client.begin_wait(request.args.as_args().bytes());
+        let met = meet(condition, thread, *links, session, request);
         sending_pushes(socket, &client, on_eof, met).await?;
         client.end_wait(clock::now());
         Ok(())
@@ -157,14 +156,15 @@ async fn meet(
     thread: &Thread,
     links: Option<&Rc<Links>>,
     session: &mut Session,
-    args: Args<'_>,
+    request: &mut Deferred,
 ) {
     let node = &thread.node;
+    let args = request.args.as_args();
     match condition {
         Condition::Forwarded => {}
         Condition::Unpaused => pause::wait(&node.pause, &node.scripts, session, args).await,
         Condition::Position => freshness::wait(node, session).await,
-        Condition::Memory => memory::wait(thread, session).await,
+        Condition::Memory => memory::wait(thread, &session.client, &mut request.memory).await,
         Condition::Unblocked(blocker) => {
             if let Blocker::Conflict(_) = blocker {
                 session.wait.conflicts = session.wait.conflicts.saturating_add(1);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::state::blocked::{Blocked, Resumption};
 use crate::state::deferral::{Deferral, Flow};
 use crate::state::keys::Keys;
-use crate::state::memory_wait::MemoryWait;
 use crate::state::search::Search;
 use crate::state::stepper::Stepper;
 
@@ -18,13 +17,12 @@ pub(crate) enum Progress {
     Search(Box<Search>),
 }
 
-/// The fields besides `progress` can accompany any of its variants: KEYS may also wait for memory or a slot.
+/// The fields besides `progress` can accompany any of its variants: KEYS may also wait for a slot.
 #[derive(Debug, Default)]
 pub(crate) struct WaitState {
     /// From the command that waits until the connection serves it.
     deferral: RefCell<Option<Deferral>>,
     pub(crate) progress: Option<Progress>,
-    pub(crate) memory: MemoryWait,
     /// Present if the next command has waited before.
     pub(crate) resumption: Option<Box<Resumption>>,
     /// How often a conflict has deferred the current request.

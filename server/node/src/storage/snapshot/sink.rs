@@ -17,6 +17,7 @@ use nuthatch_storage::{SnapshotWriter, Spool};
 use parking_lot::Mutex;
 
 use super::Contents;
+use crate::sys::headroom::OnShortage;
 use crate::sys::memory::{BUDGET, Exempt};
 use crate::sys::workers::yield_to_requests;
 use crate::sys::{headroom, slabs};
@@ -159,7 +160,9 @@ impl SnapshotSink for Sink {
     fn admit(&self, bytes: usize) -> bool {
         // Any thread may get here, and not all of them end their reservations.
         let _scope = headroom::scope();
-        if headroom::wait_for(bytes) || headroom::can_overdraw(bytes) {
+        if headroom::reserve(bytes, headroom::LONG_WAIT).is_ok()
+            || headroom::reserve(bytes, OnShortage::Overdraw).is_ok()
+        {
             return true;
         }
         self.failure.get_or_init(|| format!("a large value needs {bytes} bytes of free memory to be saved"));

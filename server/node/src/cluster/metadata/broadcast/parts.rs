@@ -39,7 +39,7 @@ impl Joiner {
         };
         let size = self.channel.len() + self.message.len();
         let _reserved = headroom::scope();
-        let fits = (size as u64) < BYTES_MAX && headroom::wait_briefly(3 * size);
+        let fits = (size as u64) < BYTES_MAX && headroom::reserve(3 * size, headroom::SHORT_WAIT).is_ok();
         if (part.index == 0 || self.expected.is_some()) && fits {
             self.channel.extend(&next.channel);
             self.message.extend(&next.message);
