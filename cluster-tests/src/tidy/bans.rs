@@ -100,6 +100,34 @@ const UNSAFE_FILES: [&str; 19] = [
     "server/node/src/sys/before_main.rs",
 ];
 
+/// The server's files that may have thread-locals. A request's state belongs in its session or its memory, where a wait keeps it.
+const THREAD_LOCAL_FILES: [&str; 16] = [
+    // The allocator's counts and caches.
+    "server/node/src/sys/allocator.rs",
+    "server/node/src/sys/slabs.rs",
+    "server/slab/src/placement.rs",
+    // The running request's memory, for callbacks that are plain function pointers.
+    "server/node/src/sys/headroom.rs",
+    "server/lua/src/machine.rs",
+    // The thread's timers, and what it is doing if it stalls or panics.
+    "server/node/src/sys/timer.rs",
+    "server/node/src/sys/workers.rs",
+    "server/node/src/sys/panics.rs",
+    "server/node/src/telemetry/stalls.rs",
+    // Counters and buffers that threads must not share.
+    "server/engine/src/base/work.rs",
+    "server/engine/src/store/account.rs",
+    "server/engine/src/store/codec.rs",
+    "server/engine/src/store/compression.rs",
+    "server/engine/src/store/indexes.rs",
+    // The locks that the thread holds or spins for.
+    "server/engine/src/engine/standstill/held.rs",
+    "server/engine/src/store/slot/cell.rs",
+];
+
+/// The files that may tell one kind of wait from another.
+const WAIT_FILES: [&str; 2] = ["server/node/src/state/deferral.rs", "server/node/src/net/connection/wait.rs"];
+
 /// All bans over all sources.
 pub fn check(sources: &[Source]) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -123,6 +151,13 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
             ["server/", "proto/src/", "client/src/"].iter().any(|folder| source.path.starts_with(folder));
         if is_server && source.path.contains("/src/") && !source.path.contains("/src/compat") {
             search(source, &FROZEN, false, &mut findings);
+        }
+        if source.path.starts_with("server/") && !THREAD_LOCAL_FILES.contains(&source.path.as_str()) {
+            let ban = ("thread_local!", "pass the value, or name the file here with a reason");
+            search(source, &[ban], false, &mut findings);
+        }
+        if source.path.starts_with("server/node/src/") && !WAIT_FILES.contains(&source.path.as_str()) {
+            search_wait_comparisons(source, &mut findings);
         }
         search(source, &EVERYWHERE, true, &mut findings);
         search(
@@ -151,6 +186,24 @@ fn search(source: &Source, bans: &[Ban], in_tests: bool, findings: &mut Vec<Find
     }
 }
 
+/// Finds a kind of wait in a comparison or a pattern. Commands only construct them.
+fn search_wait_comparisons(source: &Source, findings: &mut Vec<Finding>) {
+    for kind in ["Deferral::", "Condition::"] {
+        for offset in source.words(kind).filter(|&offset| !source.is_test(offset)) {
+            let before = source.code[..offset].rsplit('\n').next().unwrap_or_default();
+            let after = source.code[offset + kind.len()..].lines().next().unwrap_or_default();
+            let is_variant = after.starts_with(char::is_uppercase);
+            let is_compared = ["== ", "!= "].iter().any(|operator| before.ends_with(operator));
+            let is_pattern = before.contains("matches!(") || after.contains(" =>") || after.contains(" = ");
+            if is_variant && (is_compared || is_pattern) {
+                let message =
+                    format!("`{kind}`: only `net/connection/wait.rs` tells the kinds of wait apart");
+                findings.push(Finding::new(&source.path, source.line(offset), message));
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -169,6 +222,20 @@ mod tests {
         check_text("server/engine/src/a.rs", text, &[(2, "Instant::now")]);
         check_text("server/cluster/src/a.rs", text, &[(2, "Instant::now")]);
         check_text("server/node/src/a.rs", text, &[]);
+    }
+
+    #[test]
+    fn a_wait_is_made_anywhere_and_examined_in_one_place() {
+        let path = "server/node/src/dispatch/a.rs";
+        check_text(path, "session.retry(Condition::Memory)", &[]);
+        check_text(path, "has_deferral(Deferral::holds_pushes)", &[]);
+        for text in ["a == Condition::Step", "matches!(a, Condition::Step)", "let Some(Condition::Step) = a"]
+        {
+            check_text(path, text, &[(1, "Condition::")]);
+            check_text(WAIT_FILES[1], text, &[]);
+        }
+        check_text(path, "Deferral::Retry(_) => 1,", &[(1, "Deferral::")]);
+        check_text(path, "thread_local!(static A: u8 = 0);", &[(1, "thread_local!")]);
     }
 
     #[test]
