@@ -110,6 +110,32 @@ impl<'a> ReplyWriter<'a> {
         Self { attaches, ..self }
     }
 
+    #[doc(hidden)]
+    pub fn is_attaching(&self) -> bool {
+        self.attaches
+    }
+
+    /// Lets `write` grow the buffer by another rule than that of [`Self::metered`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn with_meter<R>(&mut self, can_grow: fn(usize) -> bool, write: impl FnOnce(&mut Self) -> R) -> R {
+        let outer = std::mem::replace(&mut self.admission, Admission::Growth(can_grow));
+        let result = write(self);
+        self.admission = outer;
+        result
+    }
+
+    /// About how much a metered buffer grows for `more` bytes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn growth_for(&self, more: usize) -> usize {
+        let capacity = self.out.capacity();
+        if capacity - self.out.len() >= more {
+            return 0;
+        }
+        more.max(if capacity < SMALL_STEPS_FROM { capacity } else { capacity / 4 })
+    }
+
     /// Whether the buffer lacks strings that were attached.
     #[inline]
     pub fn has_attachments(&self) -> bool {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::controller::{Admission, Controller, DataState, Event, ProcessState, Report, Usage};
 use crate::limits::{Limits, MIB, RESERVED_FROM, Share, UNLIMITED};
-use crate::reservation::Reservations;
+use crate::reservation::{Load, Reservations};
 
 /// The least history that the default backlog keeps.
 pub const HISTORY_MIN: u64 = 4 * MIB;
@@ -433,6 +433,16 @@ impl<P: Process> Budget<P> {
         // A node that cannot evict would never get its reserve back, so its writers wait until the data's limit is corrected.
         let takes_reserve = needs_memory && self.plan.reserve.get() > 0 && footprint > self.plan.target.get();
         if takes_reserve && !self.process_state().is_stalled() { Admission::Wait } else { Admission::Run }
+    }
+
+    /// Whether replies beyond [`crate::SHORT_REPLY`] need a reservation.
+    #[inline]
+    pub fn limits_replies(&self) -> bool {
+        self.process_limit().is_some() && (self.has_load(Load::Full) || self.admit(false) == Admission::Wait)
+    }
+
+    pub(crate) fn can_evict(&self) -> bool {
+        self.controller().may_recover
     }
 
     /// Whether such a write is refused, because nothing can bring the process below the gate.

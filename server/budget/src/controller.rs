@@ -191,7 +191,7 @@ pub(crate) struct Controller {
     /// Since when the process has been above the gate.
     closed_since: Option<Duration>,
     /// Whether requests should wait through a stall, which eviction may yet resolve.
-    may_recover: bool,
+    pub(crate) may_recover: bool,
     /// A pause of writes keeps a cache from evicting.
     pub(crate) is_paused: bool,
 }

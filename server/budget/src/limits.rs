@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! memory-limit ┬ margin for growth between two measurements
-//! ceiling      ┼ reads wait above this, and large requests must fit below it
+//! ceiling      ┼ long replies wait above this, and large requests must fit below it
 //! gate         ┼ writes wait above this
 //! target       ┼ reclaiming starts above this; reservations lower it
 //! planned      ┼ data + backlog + buffers + overhead + allowed holes
@@ -20,6 +20,9 @@ pub const LARGE: usize = 1 << 20;
 
 /// A request with smaller buffers needs no reservation.
 pub const RESERVED_FROM: usize = 64 * 1024;
+
+/// A read with a reply up to this length never waits for memory.
+pub const SHORT_REPLY: usize = 16 * 1024;
 
 const MARGIN_MIN: u64 = 4 * MIB;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::budget::{Budget, Process};
 use crate::controller::{Admission, ProcessState};
-use crate::limits::{LARGE, RESERVED_FROM, STALL_TIMEOUT, Share};
+use crate::limits::{LARGE, RESERVED_FROM, SHORT_REPLY, STALL_TIMEOUT, Share};
 use crate::reservation::{Lane, Load, Reservation};
 
 /// How long a thread blocks at most.
@@ -39,7 +39,8 @@ pub trait Thread {
     fn now(&self) -> Duration;
 }
 
-/// What [`RequestMemory::reserve`] does if the memory is not free.
+/// What [`RequestMemory::reserve`] does if the memory is not free. A thread that holds a slot's lock must not block: eviction and
+/// compaction need that lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnShortage {
     /// Fails at once. For memory that the caller can do without.
@@ -50,7 +51,7 @@ pub enum OnShortage {
     Wait(Duration),
     /// Blocks and evicts. A request that has written finally overdraws.
     Evict,
-    /// Exceeds `memory-limit`, but never the container's limit. For work whose failure would lose data.
+    /// Exceeds `memory-limit` at once, but never the container's limit. For work under a slot's lock whose failure would lose data.
     Overdraw,
     /// Fails only if the system lacks the memory. For what `memory-limit` has admitted already, or must not refuse.
     Exceed,
@@ -61,7 +62,7 @@ impl OnShortage {
     #[inline]
     pub const fn threshold(self) -> usize {
         // Small replies add up too if their clients are slow.
-        if matches!(self, Self::Retry) { RESERVED_FROM } else { LARGE }
+        if matches!(self, Self::Retry) { 2 * SHORT_REPLY } else { LARGE }
     }
 }
 
@@ -70,6 +71,12 @@ impl OnShortage {
 pub struct Shortage {
     /// What the request would have taken in all.
     pub needed: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct CutReply {
+    len: usize,
+    may_wait: bool,
 }
 
 /// The reservation that a request waits for between two attempts.
@@ -124,7 +131,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         let budget = self.budget;
         let needed = self.growth(thread).saturating_add(bytes);
         let is_granted = match on_shortage {
-            _ if bytes < on_shortage.threshold() => true,
+            _ if bytes < on_shortage.threshold() || bytes <= thread.promised() => true,
             OnShortage::Retry if self.must_queue(needed) => false,
             OnShortage::Retry if bytes < LARGE => true,
             OnShortage::Fail | OnShortage::Retry => self.promise(bytes, thread, || budget.unreserved()),
@@ -132,7 +139,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             OnShortage::Evict => {
                 self.evict(bytes, thread) || (self.has_written && self.overdraw(bytes, thread))
             }
-            OnShortage::Overdraw => self.evict(bytes, thread) || self.overdraw(bytes, thread),
+            OnShortage::Overdraw => self.overdraw(bytes, thread),
             OnShortage::Exceed => self.promise(bytes, thread, || u64::MAX),
         };
         if is_granted {
@@ -150,16 +157,16 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         self.earlier_growth.saturating_add_signed(thread.growth())
     }
 
-    /// The same for a request that is suspended.
-    pub fn earlier_growth(&self) -> usize {
-        self.earlier_growth
+    /// What a suspended request has, or has waited for.
+    pub fn held(&self) -> usize {
+        match self.demand {
+            Demand::Granted(bytes) => bytes.max(self.earlier_growth),
+            Demand::None | Demand::Asked(_) | Demand::Refused => self.earlier_growth,
+        }
     }
 
     fn promise(&self, bytes: usize, thread: &mut impl Thread, free: impl Fn() -> u64) -> bool {
         let more = bytes.saturating_sub(thread.promised());
-        if more == 0 {
-            return true;
-        }
         let _one = self.budget.promising.lock();
         self.budget.measure();
         let fits = more as u64 <= free() && thread.system_has(bytes);
@@ -181,8 +188,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             Demand::Refused => return false,
         };
         let outgrows_share = (admitted..size).contains(&self.budget.share(Share::SmallRequests));
-        (admitted == 0 && self.budget.has_load(Load::Full))
-            || (outgrows_share && self.budget.has_load(Load::Led))
+        (admitted == 0 && self.budget.limits_replies()) || (outgrows_share && self.budget.has_load(Load::Led))
     }
 
     /// What a running request leaves free if it can. The kernel's figure misses buffers that are allocated and not yet written.
@@ -199,7 +205,9 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         let growth = self.growth(thread);
         let is_too_large =
             bytes / 2 > budget.share(Share::Request) || growth + bytes / 2 > budget.share(Share::Estimate);
-        if !is_too_large && budget.process_limit().is_some() && !self.has_blocked_in_vain {
+        // Only a primary's eviction or the end of a pause can help otherwise, and a request that can run again waits for those.
+        let may_succeed = budget.process_limit().is_some() && (self.has_written || budget.can_evict());
+        if !is_too_large && may_succeed && !self.has_blocked_in_vain {
             let mut place = self.place.take().unwrap_or_else(|| budget.reservation(Lane::Running));
             if self.block(&mut place, bytes, OnShortage::Evict, thread) {
                 self.place = self.has_written.then_some(place);
@@ -284,17 +292,35 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         self.shortage.take()
     }
 
+    /// Whether a write should fail before it begins, because a later attempt can have the bytes that it is going to need.
+    pub fn must_wait_for(&mut self, bytes: usize, thread: &mut impl Thread) -> bool {
+        let Err(shortage) = self.reserve(bytes, OnShortage::Retry, thread) else { return false };
+        let is_worthwhile = !self.has_blocked_in_vain && self.next_demand(shortage, None).is_some();
+        self.shortage.take_if(|_| !is_worthwhile);
+        self.shortage.is_some()
+    }
+
+    /// Whether a script or transaction has been refused memory before its first write, and is going to run again.
+    pub fn must_restart(&self) -> bool {
+        !self.has_written && self.shortage.is_some_and(|shortage| self.next_demand(shortage, None).is_some())
+    }
+
     /// After an attempt that has failed for a shortage and changed nothing: whether the request waits for its [`Demand`] and runs again.
     /// `cut_reply` is the length of the reply, if that is what could not grow.
-    pub fn plan_retry(
-        &mut self,
-        Shortage { needed }: Shortage,
-        cut_reply: Option<usize>,
-        now: Duration,
-    ) -> bool {
+    pub fn plan_retry(&mut self, cut_reply: Option<usize>, now: Duration) -> bool {
+        let shortage = self.shortage.take().filter(|_| !self.has_written);
+        let cut_reply = cut_reply.map(|len| CutReply { len, may_wait: !self.has_waited_enough(now) });
+        let Some(bytes) = shortage.and_then(|shortage| self.next_demand(shortage, cut_reply)) else {
+            return false;
+        };
+        self.set_demand(Demand::Asked(bytes), now);
+        true
+    }
+
+    /// The whole need is still unknown, so the demand grows with each attempt. `None` if the request is too large.
+    fn next_demand(&self, Shortage { needed }: Shortage, cut_reply: Option<CutReply>) -> Option<usize> {
         let budget = self.budget;
         let read_max = budget.share(Share::Read);
-        // The whole need is still unknown, so the demand grows with each attempt.
         let least = match self.demand {
             // Replies of unknown size would each evict for an attempt beside the leader, so they wait for its place.
             Demand::None if cut_reply.is_some() && needed > LARGE && budget.has_load(Load::Led) => {
@@ -303,21 +329,17 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             Demand::None | Demand::Asked(_) => needed,
             // What exceeds the share is spare capacity, which `longest_reply` leaves out.
             Demand::Granted(before)
-                if cut_reply.is_some()
-                    && (before < read_max || !self.has_waited_enough(now))
+                if cut_reply.is_some_and(|reply| before < read_max || reply.may_wait)
                     && needed <= read_max + read_max / 4 =>
             {
                 needed.max(before + before / 4).min(read_max)
             }
             Demand::Granted(before) => needed.max(before + before / 4),
-            Demand::Refused => return false,
+            Demand::Refused => return None,
         };
         let is_too_large =
-            least > budget.share(Share::Estimate) || cut_reply.is_some_and(|len| len > read_max);
-        if !is_too_large {
-            self.set_demand(Demand::Asked(least.max(read_max.min(2 * least))), now);
-        }
-        !is_too_large
+            least > budget.share(Share::Estimate) || cut_reply.is_some_and(|reply| reply.len > read_max);
+        (!is_too_large).then(|| least.max(read_max.min(2 * least)))
     }
 
     /// The longest reply of a read in this attempt. A cache evicts no more than the share of reads for it.

@@ -291,8 +291,7 @@ impl<'m> Read<'m> {
         if attempt.grow(&mut self.memory, self.size, OnShortage::Retry) {
             return Admission::Run;
         }
-        let shortage = self.memory.take_shortage().expect("a refusal leaves its shortage");
-        let retries = self.memory.plan_retry(shortage, Some(attempt.growth as usize), now);
+        let retries = self.memory.plan_retry(Some(attempt.growth as usize), now);
         if retries { Admission::Wait } else { Admission::Refuse }
     }
 }

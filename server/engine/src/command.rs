@@ -4,7 +4,7 @@
 //! writes its whole reply. The dispatch is a closed match, so that a row added to the command table does not compile
 //! until somebody runs it. One file per family; [`args`] reads numbers and options.
 
-mod allocation;
+pub(crate) mod allocation;
 mod args;
 mod bitmap;
 mod blocking;

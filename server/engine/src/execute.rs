@@ -192,7 +192,9 @@ pub(crate) fn answer_followed(
     if !slots.is_followed() {
         return answer(command, cx, slots, args, reply);
     }
-    slots.engine().preserve_command(slots, cx, command, args);
+    if let Err(error) = slots.engine().preserve_command(slots, cx, command, args) {
+        return reply.error(&error.to_string());
+    }
     cx.sink().begin(slots.db(), Running::Data(command, args));
     answer(command, cx, slots, args, reply);
     cx.sink().done(true);

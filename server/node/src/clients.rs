@@ -30,7 +30,7 @@ use nuthatch_proto::resp::Protocol;
 use parking_lot::Mutex;
 
 use self::budget::{Account, Buffer};
-pub(crate) use self::budget::{Limit, admit_registrations, registration_cost};
+pub(crate) use self::budget::{Limit, registration_cost};
 pub(crate) use self::listener::{Forwarded, ListenerKind};
 use self::pubsub::Subscriptions;
 use self::pushes::{Class, OutputLimits, Pushes, Take};

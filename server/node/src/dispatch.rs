@@ -42,6 +42,7 @@ mod deferred;
 pub(crate) mod expiry;
 pub(crate) mod memory;
 mod migrate;
+mod nested;
 
 // Running one command.
 mod batch;

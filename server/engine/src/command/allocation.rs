@@ -6,6 +6,7 @@
 use super::{CommandError, Handled};
 use crate::engine::locked::StringMut;
 use crate::store::context::Context;
+use crate::value::Item;
 
 /// Smaller allocations are not checked.
 const LARGE: usize = 1 << 20;
@@ -13,19 +14,30 @@ const LARGE: usize = 1 << 20;
 /// What a temporary vector or table takes for an element beside its bytes, with the slack of growing.
 pub(super) const PER_ELEMENT: usize = 64;
 
+/// What a reply takes for an element beside its packed bytes.
+pub(super) const PER_REPLY_ELEMENT: usize = 16;
+
 pub(super) const NO_MEMORY: CommandError =
     CommandError::Other("OOM command needs more memory than is available to the server");
 
 /// Refuses the command unless `bytes` fit twice: results are copied into a reply or the replication log.
 #[inline]
 pub(super) fn admit(cx: &Context<'_>, bytes: usize) -> Handled {
-    // A command from the primary has already run there.
-    let fits = bytes < LARGE || (cx.can_allocate)(bytes.saturating_mul(2)) || cx.sees_expired;
-    if fits {
+    if bytes < LARGE {
         return Ok(());
     }
+    let needed = bytes.saturating_mul(2);
+    if cx.sees_expired {
+        // A command from the primary has already run there.
+        return announce(cx, needed, || needed);
+    }
+    if (cx.can_allocate)(needed) { Ok(()) } else { Err(shortage(cx)) }
+}
+
+#[cold]
+fn shortage(cx: &Context<'_>) -> CommandError {
     cx.lacks_memory.set(true);
-    Err(NO_MEMORY)
+    NO_MEMORY
 }
 
 /// The same for a string that is about to be written up to `len`.
@@ -34,12 +46,15 @@ pub(super) fn admit_growth(cx: &Context<'_>, string: &StringMut<'_>, len: usize)
     if len < LARGE || len <= string.capacity() { Ok(()) } else { admit(cx, len) }
 }
 
-/// Has memory freed for a command that has begun to write, and so cannot be refused.
+/// Precedes a write that will need up to `most` bytes, and is not refused for them. It fails only if the caller will run it again.
 #[inline]
-pub(super) fn reserve(cx: &Context<'_>, bytes: usize) {
-    if bytes >= LARGE {
-        cx.sink().reserve(bytes);
-    }
+pub(crate) fn announce(cx: &Context<'_>, most: usize, exact: impl Fn() -> usize) -> Handled {
+    if most >= LARGE && cx.sink().must_wait_for(most, &exact) { Err(shortage(cx)) } else { Ok(()) }
+}
+
+/// About how long a reply with these elements is.
+pub(super) fn reply_bytes<'a>(elements: impl Iterator<Item = Item<'a>>) -> usize {
+    elements.map(|element| element.packed_len() + PER_REPLY_ELEMENT).sum()
 }
 
 /// Admits a result that is built from many parts, a step ahead of its growth.

@@ -5,8 +5,9 @@
 //! absolute times.
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_proto::slot::Slot;
 
-use super::allocation::admit;
+use super::allocation::{admit, announce};
 use super::args::{int, is};
 use super::{CommandError, Handled};
 use crate::base::notice::Classes;
@@ -72,7 +73,8 @@ pub(super) fn rename(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (from, to) = (args.at(1), args.at(2));
-    slots.entry(cx, from).ok_or(CommandError::NoSuchKey)?;
+    let bytes = slots.entry(cx, from).ok_or(CommandError::NoSuchKey)?.plain_bytes();
+    announce_move(cx, bytes, || Slot::of_key(from) != Slot::of_key(to))?;
     if from != to {
         rename_key(cx, slots, from, to);
     }
@@ -81,6 +83,11 @@ pub(super) fn rename(
 }
 
 /// Gives a key that is there another name.
+/// A value that leaves its slot is logged whole.
+fn announce_move(cx: &Context<'_>, bytes: usize, leaves_slot: impl Fn() -> bool) -> Handled {
+    announce(cx, 2 * bytes, || if cx.sink().reads_values() && leaves_slot() { 2 * bytes } else { 0 })
+}
+
 fn rename_key(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, from: &[u8], to: &[u8]) {
     slots.move_key(cx, from, slots.db(), to);
     slots.notify(cx, Classes::GENERIC, "rename_from", from);
@@ -94,7 +101,8 @@ pub(super) fn renamenx(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let (from, to) = (args.at(1), args.at(2));
-    slots.entry(cx, from).ok_or(CommandError::NoSuchKey)?;
+    let bytes = slots.entry(cx, from).ok_or(CommandError::NoSuchKey)?.plain_bytes();
+    announce_move(cx, bytes, || Slot::of_key(from) != Slot::of_key(to))?;
     let free = from != to && slots.entry(cx, to).is_none();
     if free {
         rename_key(cx, slots, from, to);
@@ -160,8 +168,10 @@ pub(super) fn move_to(
     if db == slots.db() {
         return Err(CommandError::SameObject);
     }
-    let moves = slots.entry(cx, key).is_some() && slots.entry_in(cx, db, key).is_none();
+    let bytes = slots.entry(cx, key).map(|entry| entry.plain_bytes());
+    let moves = bytes.is_some() && slots.entry_in(cx, db, key).is_none();
     if moves {
+        announce_move(cx, bytes.unwrap_or(0), || true)?;
         slots.move_key(cx, key, db, key);
         slots.notify(cx, Classes::GENERIC, "move_from", key);
         cx.notify(db, Classes::GENERIC, "move_to", key);

@@ -14,6 +14,7 @@ pub(crate) mod transfer;
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
+use super::allocation::{PER_REPLY_ELEMENT, announce, reply_bytes};
 use super::{CommandError, Handled, args, elements};
 use crate::base::End;
 use crate::base::notice::Classes;
@@ -84,9 +85,9 @@ pub(super) fn pop(
         if wanted.is_some() {
             reply.array(count);
         }
-        pop_into(list, key, end, count, emitter, reply);
+        pop_into(list, key, end, count, emitter, reply)
     })?;
-    match (popped, wanted) {
+    match (popped.transpose()?, wanted) {
         (Some(()), _) => {}
         (None, Some(_)) => reply.null_array(),
         (None, None) => reply.null(),
@@ -102,7 +103,11 @@ fn pop_into(
     count: usize,
     emitter: &Emitter<'_, '_>,
     reply: &mut ReplyWriter<'_>,
-) {
+) -> Handled {
+    announce(emitter.context(), list.memory_bytes() + count * PER_REPLY_ELEMENT, || match end {
+        End::Left => reply_bytes(list.iter().take(count)),
+        End::Right => reply_bytes(list.iter_back().take(count)),
+    })?;
     for _ in 0..count {
         if let Some(element) = list.peek(end) {
             elements::bulk(reply, element);
@@ -113,6 +118,7 @@ fn pop_into(
         emitter.emit(Effect::ListPop { key, end, count });
         emitter.notify(Classes::LIST, event(end, "lpop", "rpop"));
     }
+    Ok(())
 }
 
 /// The name of an event that depends on the end.

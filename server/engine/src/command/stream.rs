@@ -18,6 +18,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::args::{integer, is, repeated};
 use super::{CommandError, Handled, elements};
+use crate::command::allocation::{PER_ELEMENT, reply_bytes};
 use crate::engine::locked::{Emitter, LockedSlots};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
@@ -127,6 +128,26 @@ fn reply_all<T>(
 
 fn reply_id(reply: &mut ReplyWriter<'_>, id: StreamId) {
     reply.bulk(&id.text());
+}
+
+/// What an entry takes in a reply and in the pending list, beside its fields.
+const PER_DELIVERY: usize = 3 * PER_ELEMENT;
+
+/// The memory that a consumer's read of these entries needs, if its reply ends after `max_size` bytes.
+fn delivered<'s>(entries: impl Iterator<Item = Fields<'s>>, max_size: usize) -> usize {
+    let mut bytes = 0;
+    for fields in entries {
+        bytes += PER_DELIVERY + reply_bytes(fields.iter());
+        if bytes / 4 > max_size {
+            break;
+        }
+    }
+    bytes
+}
+
+/// A quick bound for that. Entries share the names of their fields, which a reply repeats.
+fn most_delivered(stream: &Stream) -> usize {
+    4 * stream.entries().memory_bytes() + PER_DELIVERY * stream.entries().len()
 }
 
 fn reply_entry(reply: &mut ReplyWriter<'_>, entry: (StreamId, Fields<'_>)) {

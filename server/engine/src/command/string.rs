@@ -9,6 +9,7 @@ use super::args::integer;
 use super::string_set::{Expiry, deadline_after};
 use super::{CommandError, Handled};
 use crate::base::notice::Classes;
+use crate::command::allocation::announce;
 use crate::engine::locked::{LockedSlots, NewDeadline};
 use crate::store::context::Context;
 use crate::store::entry::Entry;
@@ -34,15 +35,34 @@ pub(super) fn answer(
     key: &[u8],
     reply: &mut ReplyWriter<'_>,
 ) -> Result<bool, CommandError> {
-    let Some(entry) = slots.string_entry(cx, key)? else {
+    let entry = slots.string_entry(cx, key)?;
+    Ok(answer_with(entry, reply))
+}
+
+/// The same before a write to the key. A script or transaction copies the string.
+pub(super) fn answer_before_write(
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    key: &[u8],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<bool, CommandError> {
+    let entry = slots.string_entry(cx, key)?;
+    let copied = entry.filter(|_| !reply.is_attaching()).map_or(0, Entry::plain_bytes);
+    announce(cx, copied, || copied)?;
+    Ok(answer_with(entry, reply))
+}
+
+#[inline]
+fn answer_with(entry: Option<&Entry>, reply: &mut ReplyWriter<'_>) -> bool {
+    let Some(entry) = entry else {
         reply.null();
-        return Ok(false);
+        return false;
     };
     let is_lazy = reply.buffered() >= LAZY_FROM && entry.as_string().buffer_len() >= SHARED_MIN;
     if !(is_lazy && reply.try_attach(entry.as_string().len(), || entry.as_string().lend_compressed())) {
         answer_part(entry, |value| value, reply);
     }
-    Ok(true)
+    true
 }
 
 #[inline]
@@ -63,7 +83,7 @@ pub(super) fn getdel(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let key = args.at(1);
-    if answer(cx, slots, key, reply)? {
+    if answer_before_write(cx, slots, key, reply)? {
         slots.delete(cx, key);
         slots.notify(cx, Classes::GENERIC, "del", key);
     }
@@ -85,7 +105,7 @@ pub(super) fn getex(
 ) -> Handled {
     let change = getex_options(args)?;
     let key = args.at(1);
-    if !answer(cx, slots, key, reply)? {
+    if !answer_before_write(cx, slots, key, reply)? {
         return Ok(());
     }
     match change {

@@ -9,7 +9,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::args::{at_least_one, integer, is};
 use super::deadline::{expire_now, has_passed};
-use super::string::answer;
+use super::string::answer_before_write;
 use super::string_compare::Comparison;
 use super::{CommandError, Handled};
 use crate::base::notice::Classes;
@@ -171,7 +171,7 @@ fn set_with_options(
     let options = Options::parse(args.skip(3))?;
     let deadline = options.deadline(cx, "set")?;
     if options.get {
-        answer(cx, slots, key, reply)?;
+        answer_before_write(cx, slots, key, reply)?;
     }
     let mut set = options.condition.holds(cx, slots, key);
     if set && let Some((comparison, operand)) = options.comparison {
@@ -280,7 +280,7 @@ pub(super) fn getset(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    answer(cx, slots, args.at(1), reply)?;
+    answer_before_write(cx, slots, args.at(1), reply)?;
     put(cx, slots, args.at(1), args.at(2), NewDeadline::Clear);
     Ok(())
 }

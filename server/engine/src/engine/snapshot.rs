@@ -18,6 +18,7 @@ mod changes;
 mod parts;
 mod progress;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -34,6 +35,8 @@ use self::progress::{Detached, Piece, Progress, Source};
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
 use crate::base::work;
+use crate::command::Handled;
+use crate::command::allocation::announce;
 use crate::engine::Engine;
 use crate::engine::locked::LockedSlots;
 use crate::format::rdb::Version;
@@ -75,6 +78,18 @@ pub trait SnapshotSink: Send + Sync {
     /// discard the snapshot.
     fn admit(&self, _bytes: usize) -> bool {
         true
+    }
+
+    /// Whether the memory for a large value has to be freed first, which must not happen under a slot's lock.
+    #[doc(hidden)]
+    fn lacks(&self, _bytes: usize) -> bool {
+        false
+    }
+
+    /// Waits for that memory, and keeps it for `work`.
+    #[doc(hidden)]
+    fn with_memory(&self, _bytes: usize, work: &mut dyn FnMut()) {
+        work();
     }
 
     /// What is added to every time in the keys. Asked once.
@@ -229,6 +244,7 @@ impl Snapshot {
             takes_parts: self.sink.parts().is_some(),
             next_id: &self.next_id,
             admit: &|bytes| self.sink.admit(bytes),
+            lacks: &|bytes| self.sink.lacks(bytes),
             out: &out,
         })
     }
@@ -255,8 +271,16 @@ impl Snapshot {
 
     /// See [`Engine::drain_snapshot`].
     fn drain(&self, hash: &KeyHash) -> bool {
+        // No slot is locked here.
+        let admit = &|bytes| {
+            let mut is_admitted = false;
+            self.sink.with_memory(bytes, &mut || is_admitted = self.sink.admit(bytes));
+            is_admitted
+        };
         let has_saved = self.with_detached(|place, keys| {
-            self.with_source(hash, place, &SlotData::default(), |source| keys.advance(source))
+            self.with_source(hash, place, &SlotData::default(), |source| {
+                keys.advance(&Source { admit, lacks: &|_| false, ..*source })
+            })
         });
         self.hand_on();
         has_saved
@@ -489,7 +513,20 @@ impl Engine {
 
     /// Returns whether more of the slot is left.
     fn copy_slice(&self, snapshot: &Snapshot, place: Place) -> bool {
-        let is_left = self.work_on_slice(snapshot, place, Progress::advance);
+        let mut lacking = 0;
+        let mut is_left = self.work_on_slice(snapshot, place, |progress, source| {
+            let lacked = Cell::new(0);
+            let lacks = &|bytes| (source.lacks)(bytes).then(|| lacked.set(bytes)).is_some();
+            progress.advance(&Source { lacks, ..*source });
+            lacking = lacked.get();
+        });
+        if lacking > 0 {
+            snapshot.sink.with_memory(lacking, &mut || {
+                is_left = self.work_on_slice(snapshot, place, |progress, source| {
+                    progress.advance(&Source { lacks: &|_| false, ..*source });
+                });
+            });
+        }
         snapshot.hand_on();
         is_left
     }
@@ -536,7 +573,7 @@ impl Engine {
         self.is_followed().then(|| self.snapshot.lock().clone()).flatten()
     }
 
-    /// Copies what a command is about to change, if a snapshot is still to see it.
+    /// Copies what a command is about to change, if a snapshot is still to see it. Fails if the command should wait for memory.
     #[cold]
     pub(crate) fn preserve_command(
         &self,
@@ -544,17 +581,26 @@ impl Engine {
         cx: &Context<'_>,
         command: DataCommand,
         args: Args<'_>,
-    ) {
-        let Some(snapshot) = self.running_snapshot() else { return };
+    ) -> Handled {
+        let Some(snapshot) = self.running_snapshot() else { return Ok(()) };
+        let mut outcome = Ok(());
         changes::of_command(command, args, cx.wall_time(), |key, change| {
             let slot = Slot::of_key(key);
             // MOVE and COPY name a key in two databases.
             for place in (0..snapshot.slots.len()).map(|db| Place { db, slot }) {
-                if let Some(data) = slots.slot(place) {
+                let Some(data) = slots.slot(place).filter(|_| outcome.is_ok()) else { continue };
+                if change.is_some() {
+                    snapshot.work_on(self.hash(), place, data, |progress, source| {
+                        let bytes = progress.memory_to_prepare(source, key);
+                        outcome = announce(cx, bytes, || bytes);
+                    });
+                }
+                if outcome.is_ok() {
                     snapshot.preserve_key(self.hash(), (place, data), key, change, cx.now);
                 }
             }
         });
+        outcome
     }
 
     /// The same for a key that is about to be looked at, and is removed if it has expired.

@@ -73,18 +73,13 @@ impl Reservation {
 }
 
 impl Transaction<'_> {
-    /// How many slots it has locked.
+    /// Reserves its slots, and hands over what its commands have changed. Once it is dropped, eviction and compaction can reach them.
     #[doc(hidden)]
-    pub fn slot_count(&self) -> usize {
-        self.slots.each().count()
-    }
-
-    /// Before its first command, exchanges the locks for a reservation, under which compaction can reach the slots.
-    #[doc(hidden)]
-    pub fn into_reservation(mut self, reservation: &mut Reservation) {
+    pub fn hand_over(&mut self, reservation: &mut Reservation) {
         for (place, slot) in self.slots.each_mut() {
             reservation.add(place, &mut slot.mark);
         }
+        reservation.held.keys.get_mut().append(&mut self.held);
     }
 }
 

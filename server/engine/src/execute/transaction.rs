@@ -31,7 +31,7 @@ pub struct Places(BTreeSet<Place>);
 /// Commands that run together. The slots are locked until it ends.
 pub struct Transaction<'e> {
     pub(super) slots: LockedSlots<'e>,
-    held: VecDeque<TouchedKey>,
+    pub(super) held: VecDeque<TouchedKey>,
 }
 
 impl Engine {

@@ -214,7 +214,10 @@ pub fn execute_or_wait(
     let start = reply.mark();
     cx.touched.set_noting(slots.is_attended());
     if slots.is_followed() {
-        engine.preserve_command(&slots, cx, command, args);
+        if let Err(error) = engine.preserve_command(&slots, cx, command, args) {
+            reply.error(&error.to_string());
+            return Ok(None);
+        }
         cx.sink().begin(db, Running::Data(command, args));
     }
     cx.sink().join();
@@ -319,6 +322,8 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys
     let attempt = waiter.mailbox.attempt().filter(|_| waiter.writes());
     attempt.inspect(|&attempt| cx.sink().begin_serving(attempt));
     command::meet(&waiter.demand, cx, slots, keys, &mut reply);
+    // The client has changed nothing then. It runs its command again, and waits for the memory by itself.
+    let lacks_memory = cx.take_shortage() || (reply.is_cut() && !waiter.writes());
     if reply.is_cut() {
         reply.refuse(begin);
     }
@@ -330,7 +335,7 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys
             cx.sink().end();
         }
     }
-    waiter.mailbox.deliver(Outcome::Reply(out));
+    waiter.mailbox.deliver(if lacks_memory { Outcome::Moved } else { Outcome::Reply(out) });
 }
 
 #[cfg(test)]

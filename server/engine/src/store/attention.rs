@@ -145,6 +145,11 @@ impl Attention {
         self.queues.contains_key(key)
     }
 
+    /// Whether a client watches the key or waits for it.
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
+        self.watchers.contains_key(key) || self.is_awaited(key)
+    }
+
     /// The keys that anybody watches.
     pub(crate) fn watched(&self) -> impl Iterator<Item = &[u8]> {
         self.watchers.keys().map(|key| &**key)

@@ -191,12 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn eviction_within_a_request_spares_keys_that_are_used_locked_or_reserved() {
+    fn eviction_within_a_request_spares_keys_that_are_used_watched_locked_or_reserved() {
         use nuthatch_proto::resp::args::OwnedArgs;
 
         let mut bench = Bench::new();
-        bench.check("MSET used 1 {used}beside 1 locked 1 reserved 1 own 1 free 1", "+OK");
+        bench.check("MSET used 1 {used}beside 1 locked 1 reserved 1 own 1 free 1 {used}watched 1", "+OK");
         let (engine, mut cx) = bench.parts();
+        let mut watching = engine.watching();
+        engine.watch(&mut cx, &mut watching, 0, Slot::of_key(b"used"), b"{used}watched").unwrap();
         let mut reservations = ["own", "reserved"].map(|key| {
             let mut reservation = engine.reservation();
             engine.reserve_keys(&mut reservation, 0, OwnedArgs::from_iter([key]).as_args()).unwrap().unwrap();
@@ -216,7 +218,8 @@ mod tests {
             engine.end_reservation(&mut cx, reservation);
         }
         drop(cx);
-        bench.check("MGET used {used}beside locked reserved own free", "[1 nil 1 1 nil nil]");
+        bench.check("MGET used {used}beside locked reserved own free {used}watched", "[1 nil 1 1 nil nil 1]");
+        assert!(!watching.is_touched());
     }
 
     #[test]

@@ -16,7 +16,6 @@ use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::Call;
-use crate::clients::admit_registrations;
 use crate::clients::pubsub::{Kind, Stamp, confirm, words};
 use crate::clients::pushes::BYTES_MAX;
 use crate::cluster::control::MetadataHandle;
@@ -100,9 +99,6 @@ pub(super) fn subscribe(kind: Kind, call: Call<'_>, reply: &mut ReplyWriter<'_>)
         && let Err(redirect) = served(call.node, call.session, names)
     {
         return reply.error(&redirect.to_string());
-    }
-    if let Err(error) = admit_registrations(names) {
-        return reply.error(error);
     }
     let begin = reply.mark();
     for name in names.iter() {

@@ -8,13 +8,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
 use super::Client;
-use crate::sys::headroom::OnShortage;
+use crate::sys::clock;
 use crate::sys::memory::{BUDGET, Exempt};
-use crate::sys::{clock, headroom};
 
 /// Usage is published in steps of this size, so that small requests write to no shared counter.
 const STEP: usize = 1024;
@@ -22,16 +20,6 @@ const STEP: usize = 1024;
 /// An upper estimate of the table entries for `count` watched keys, awaited keys or channels, whose names have `bytes`.
 pub(crate) fn registration_cost(count: usize, bytes: usize) -> usize {
     512 * count + 4 * bytes
-}
-
-/// Checks that the process has the memory to register each of `names`. The error is the reply.
-pub(crate) fn admit_registrations(names: Args<'_>) -> Result<usize, &'static str> {
-    let cost = registration_cost(names.len(), names.bytes());
-    if headroom::reserve(cost, OnShortage::Evict).is_ok() {
-        Ok(cost)
-    } else {
-        Err("OOM too many keys or channels for the memory available to the server")
-    }
 }
 
 /// Why a client is disconnected.

@@ -8,6 +8,7 @@
 //! Keys are there for these commands until they are deleted, whatever their deadlines
 //! ([`nuthatch_engine::Context::sees_expired`]): the primary says when they go.
 
+use nuthatch_budget::Demand;
 use nuthatch_engine::Engine;
 use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_proto::internal::command_table::{
@@ -28,7 +29,7 @@ use crate::admin::text;
 use crate::ops::indexes;
 use crate::ops::libraries::{self, EditError};
 use crate::state::deferral::{Deferral, Flow};
-use crate::sys::headroom;
+use crate::sys::{clock, headroom};
 use crate::telemetry::totals::Total;
 
 /// How long a command waits before it tries again, if a client's script is in its way.
@@ -198,14 +199,18 @@ impl Batch<'_> {
             if flow != Flow::Retry {
                 break flow;
             }
-            // It has not run: somebody else has everybody stand still first, this thread too.
+            // It has not run: it lacks memory, or another thread wants the global lock first.
             replies.clear();
             self.env.guard = None;
-            if !deferral.as_ref().is_some_and(Deferral::awaits_end_of_pause) {
+            if let Demand::Asked(bytes) = headroom::request(|memory| memory.demand()) {
+                let _ = headroom::reserve_for_primary(bytes);
+                headroom::request(|memory| memory.set_demand(Demand::Refused, clock::since_epoch()));
+            } else if !deferral.as_ref().is_some_and(Deferral::awaits_end_of_pause) {
                 std::thread::sleep(SCRIPT_POLL);
             }
             self.env.guard = Some(self.env.thread.seat.turn());
         };
+        headroom::end_request();
         if flow == Flow::Close {
             return Err(unapplied(Some(spec), args, b"its transaction is too large"));
         }

@@ -18,7 +18,7 @@ use super::command::Command;
 use super::reply::retry_for_memory;
 use super::route::{self, Unserved};
 use super::{execute, receipt};
-use crate::clients::admit_registrations;
+use crate::clients::registration_cost;
 use crate::state::blocked::{Blocked, Letterbox};
 use crate::state::deferral::{Deferral, Flow, Link};
 use crate::state::session::wait::Progress;
@@ -34,7 +34,6 @@ pub(super) fn run(
 ) -> Flow {
     let Command { spec, args, slot } = command;
     batch.debug_assert_admitted(spec);
-    let Ok(cost) = admit_registrations(args).map_err(|error| reply.error(error)) else { return Flow::Done };
     let began = clock::monotonic();
     let resolved = batch.session.wait.resumption.as_ref().and_then(|resumption| resumption.resolve(args));
     let args = resolved.as_ref().map_or(args, OwnedArgs::as_args);
@@ -67,7 +66,7 @@ pub(super) fn run(
         }
         drop(cx);
         let Some(wait) = wait else { return Ok(Flow::Done) };
-        session.client.set_awaited_keys(cost);
+        session.client.set_awaited_keys(registration_cost(args.len(), args.bytes()));
         if let Some(login) = session.auth.login() {
             letterbox.set_request(login, session.db, spec, args);
         }

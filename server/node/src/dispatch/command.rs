@@ -7,7 +7,9 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
 use super::runner::{Isolation, Rules, Runner};
+use super::thread::Thread;
 use crate::clients::monitors::Sender;
+use crate::state::queue::Queued;
 
 /// A resolved request.
 #[derive(Clone, Copy)]
@@ -34,7 +36,10 @@ impl<'e> Origin<'_, 'e> {
     pub(super) fn locks(&mut self) -> (Option<&mut Transaction<'e>>, Option<&HeldBack>) {
         match self {
             Self::Client | Self::Primary => (None, None),
-            Self::Transaction(Scope::Locks(transaction)) => (Some(transaction), None),
+            Self::Transaction(Scope::Locks(Locks::Held(transaction), _)) => (Some(transaction), None),
+            Self::Transaction(Scope::Locks(Locks::Reserved(reservation), _)) => {
+                (None, Some(reservation.held()))
+            }
             Self::Transaction(Scope::Alone(held)) => (None, Some(held)),
             Self::Transaction(Scope::Scripts(runner)) => (None, Some(runner.reservation.held())),
             Self::Script(caller) => (None, Some(caller.reservation.held())),
@@ -53,12 +58,33 @@ impl<'e> Origin<'_, 'e> {
 
 /// What the commands of a transaction run under.
 pub(super) enum Scope<'s, 'e> {
-    /// The locks of their slots.
-    Locks(&'s mut Transaction<'e>),
-    /// The global lock, or a reservation of their slots.
+    /// The slots of those commands.
+    Locks(&'s mut Locks<'e>, &'s [Queued]),
+    /// The global lock.
     Alone(&'s HeldBack),
     /// The same, or the reservation that has replaced it, with an interpreter.
     Scripts(&'s mut Runner),
+}
+
+/// How a transaction keeps other commands from its slots.
+pub(super) enum Locks<'e> {
+    Held(Transaction<'e>),
+    /// It has had to free memory, for which eviction and compaction need the locks.
+    Reserved(Reservation),
+}
+
+impl Locks<'_> {
+    /// Returns `None` if they have been exchanged before.
+    pub(super) fn exchange_for_reservation(&mut self, thread: &Thread) -> Option<&HeldBack> {
+        let Self::Held(transaction) = self else { return None };
+        let mut reservation = thread.reservation.take().unwrap_or_else(|| thread.node.engine.reservation());
+        transaction.hand_over(&mut reservation);
+        *self = Self::Reserved(reservation);
+        match self {
+            Self::Held(_) => None,
+            Self::Reserved(reservation) => Some(reservation.held()),
+        }
+    }
 }
 
 /// The script that calls a command.

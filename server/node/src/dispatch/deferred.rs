@@ -37,6 +37,7 @@ impl Deferred {
         let Ok(done) = script.await else { return (Flow::Close, None) };
         *replies = done.reply;
         session.db = done.db;
+        self.memory = done.memory;
         (done.flow, done.held)
     }
 }

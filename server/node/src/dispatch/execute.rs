@@ -1,21 +1,19 @@
 //! The execute phase: hands a command to the engine or to `admin`.
 
 use nuthatch_config::Settings;
-use nuthatch_engine::internal::{OnBusy, Report, execute, execute_in, execute_keyspace, wants_moment};
-use nuthatch_engine::{Conflict, Context, HeldBack};
+use nuthatch_engine::internal::{OnBusy, Report, execute, execute_keyspace, wants_moment};
+use nuthatch_engine::{Conflict, Context};
 use nuthatch_proto::internal::command_table::{
-    CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Traits, keys,
+    CommandSpec, DataCommand, Flags, Group, KeyspaceCommand, NodeCommand, Traits, keys,
 };
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use super::admit::memory::memory_needed;
 use super::batch::Batch;
-use super::command::{Command, Origin};
+use super::command::Command;
 use super::env::Env;
 use super::receipt;
-use super::refusal::Refusal;
 use super::reply::retry_for_memory;
 use super::route::{self, Unserved};
 use super::search::{self, Mode};
@@ -27,10 +25,6 @@ use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
 use crate::state::session::wait::Progress;
-use crate::sys::headroom::{self, OnShortage, RequestMemory};
-use crate::sys::memory::BUDGET;
-
-const NO_MEMORY: &str = "OOM the script or transaction has used up the memory available to the server";
 
 /// The commands after which a client depends on the age of a replica's data.
 const BEFORE_READS: [NodeCommand; 5] = [
@@ -186,143 +180,7 @@ pub(super) fn node(
     })
 }
 
-/// Runs a command under the locks of a transaction or a script.
-pub(super) fn nested(
-    batch: &mut Batch<'_>,
-    Command { spec, args, slot }: Command<'_>,
-    origin: &mut Origin<'_, '_>,
-    reply: &mut ReplyWriter<'_>,
-) -> Flow {
-    batch.debug_assert_admitted(spec);
-    let sender = origin.sender();
-    let (transaction, held) = origin.locks();
-    let (node, db, begin) = (&*batch.env.thread.node, batch.session.db, reply.mark());
-    let keep_expired = keeps_expired(&batch.env, spec);
-    let grows_data = spec.flags.contains(Flags::DENYOOM) && !batch.engine.sees_expired;
-    if let Some(held) = held {
-        note_keys(batch.env.thread, held, spec, args);
-    }
-    if spec.flags.contains(Flags::WRITE) {
-        headroom::request(RequestMemory::note_write);
-    }
-    if batch.engine.sees_expired {
-        headroom::pause_applying();
-        let _ = headroom::reserve_for_primary(args.bytes());
-    }
-    // These write their replies under locks that eviction needs, so the buffer's next step is obtained beforehand.
-    let _no_eviction = (matches!(spec.handler, Handler::Node(_)) || spec.group == Group::Search).then(|| {
-        let _ = headroom::reserve(reply.written() / 4 + 2 * args.bytes(), OnShortage::Evict);
-        SuspendedEvictor(headroom::set_evictor(None))
-    });
-    match spec.handler {
-        // The reply of EXEC is lost already; only its writes still matter.
-        _ if reply.is_cut() && spec.flags.contains(Flags::READONLY) => {}
-        // `maxmemory` is checked only before the first write.
-        _ if grows_data && !reserve_step(memory_needed(node, spec, args)) => reply.error(NO_MEMORY),
-        Handler::Data(command) => {
-            let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
-            if !cx.sees_expired {
-                cx.can_allocate = |bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok();
-            }
-            cx.hold_back(held);
-            cx.keep_expired = keep_expired;
-            cx.for_script = sender == Sender::Script;
-            match transaction {
-                Some(transaction) => execute_in(transaction, &mut cx, db, command, args, reply),
-                None => {
-                    if execute(&node.engine, &mut cx, db, command, args, slot, reply).is_err() {
-                        reply.error(&Redirect::TryAgain.to_string());
-                    }
-                }
-            }
-        }
-        Handler::Keyspace(_) if route::lacks_its_shard(&batch.env, batch.engine) => {
-            reply.error(&route::error_text(&batch.env.thread.node, batch.session, &Redirect::ClusterDown))
-        }
-        // Nothing waits here. What stays would be there again when the slots are served, here or elsewhere. EXEC has waited before it began.
-        Handler::Keyspace(_) if sender == Sender::Script && batch.env.in_handover => {
-            reply.error(&Redirect::TryAgain.to_string());
-        }
-        Handler::Keyspace(_) if spec.group == Group::Search => {
-            return search::run(batch, Command { spec, args, slot }, Mode::AtOnce(sender, held), reply);
-        }
-        Handler::Keyspace(command) => {
-            let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
-            cx.hold_back(held);
-            cx.keep_expired = keep_expired;
-            run_on_databases(batch.env.thread, &mut cx, db, command, args, reply);
-            if !reply.since(begin).starts_with(b"-") {
-                flush::note(command, node, &batch.session.client);
-            }
-        }
-        Handler::Node(NodeCommand::Time) => {
-            let time = if sender == Sender::Script { batch.script_time() } else { batch.engine.frozen_time };
-            admin::server::time(time, batch.engine.clock.total(), reply)
-        }
-        Handler::Node(command) => {
-            match on_node(&batch.env, batch.session, command, args, &node.engine.report(OnBusy::Wait), reply)
-            {
-                Flow::Done if command == NodeCommand::ConfigSet => batch.engine.refresh_settings(node),
-                // Other clients wait for this request, so it must not wait itself.
-                Flow::Retry | Flow::Pending | Flow::Suspended => {
-                    batch.session.wait.take_deferral();
-                    reply.rewind(begin);
-                    reply.error(&Refusal::NotInTransaction.to_string());
-                }
-                flow @ (Flow::Done | Flow::Close) => return flow,
-            }
-        }
-        // UNWATCH: EXEC has ended the watch already.
-        Handler::Transaction(_) => reply.ok(),
-        // Scripts run no scripts, and those of a transaction have been run elsewhere.
-        Handler::Script(_) | Handler::Container => {}
-    }
-    Flow::Done
-}
-
-/// While it lasts, the thread evicts nothing in the middle of a request.
-struct SuspendedEvictor(Option<headroom::Evictor>);
-
-impl Drop for SuspendedEvictor {
-    fn drop(&mut self) {
-        headroom::set_evictor(self.0.take());
-    }
-}
-
-/// Reserves before each command of a script or transaction, whose small allocations add up.
-#[inline]
-fn reserve_step(bytes: usize) -> bool {
-    let is_short = BUDGET.process_limit().is_some() && {
-        BUDGET.measure_if_due();
-        headroom::available() < headroom::LARGE + bytes
-    };
-    headroom::reserve(if is_short { 2 * headroom::LARGE + bytes } else { bytes }, OnShortage::Evict).is_ok()
-        && !headroom::is_system_exhausted()
-}
-
-/// Keeps eviction from the keys of a command, whose slots its script or transaction does not keep locked.
-#[inline]
-fn note_keys(thread: &Thread, held: &HeldBack, spec: &CommandSpec, args: Args<'_>) {
-    let in_use = &mut *thread.in_use.borrow_mut();
-    in_use.set_holder(held);
-    if BUDGET.process_limit().is_none() || uses_unnamed_keys(spec, args) {
-        return in_use.add_all();
-    }
-    for key in keys(spec, args).into_iter().flatten() {
-        in_use.add(&thread.node.engine, args.at(key));
-    }
-}
-
-/// Whether a command's writes depend on keys that it does not name.
-fn uses_unnamed_keys(spec: &CommandSpec, args: Args<'_>) -> bool {
-    if spec.handler == Handler::Data(DataCommand::Sort) {
-        return args.iter().any(|word| word.contains(&b'*'))
-            && args.iter().any(|word| word.eq_ignore_ascii_case(b"STORE"));
-    }
-    spec.handler == Handler::Keyspace(KeyspaceCommand::SwapDb) || spec.flags.contains(Flags::ADMIN)
-}
-
-fn on_node(
+pub(super) fn on_node(
     env: &Env<'_>,
     session: &mut Session,
     which: NodeCommand,
@@ -400,7 +258,7 @@ fn on_databases(
 }
 
 /// A standalone node's flush drops the search indexes in the same moment.
-fn run_on_databases(
+pub(super) fn run_on_databases(
     thread: &Thread,
     cx: &mut Context<'_>,
     db: usize,
@@ -448,6 +306,6 @@ fn after_keyspace(
 /// Whether the command only passes over keys whose time has come: while there is a pause, data stays as it is, and a
 /// replica's until its primary says so.
 #[inline]
-fn keeps_expired(env: &Env<'_>, spec: &CommandSpec) -> bool {
+pub(super) fn keeps_expired(env: &Env<'_>, spec: &CommandSpec) -> bool {
     (env.status.limited || env.thread.node.pause.is_on(env.now)) && !spec.flags.contains(Flags::WRITE)
 }

@@ -84,6 +84,8 @@ pub(crate) struct Done {
     pub(super) db: usize,
     /// What the reply rests on.
     pub(super) held: Option<Held>,
+    /// For its next attempt.
+    pub(super) memory: RequestMemory,
 }
 
 impl Work {

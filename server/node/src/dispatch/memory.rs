@@ -30,11 +30,11 @@ const BLOCKED_ROUND: usize = 1024;
 pub(crate) async fn serve_demand(thread: Rc<Thread>) {
     let own = Rc::downgrade(&thread);
     let mut beside = None;
-    headroom::set_evictor(Some(Box::new(move |is_writing| {
+    headroom::set_evictor(Box::new(move |is_writing| {
         own.upgrade().is_some_and(|thread| {
             beside.get_or_insert_with(|| Beside::new(&thread)).evict(&thread, is_writing)
         })
-    })));
+    }));
     loop {
         BUDGET.process.eviction_due.notified().await;
         evict_excess(&thread).await;

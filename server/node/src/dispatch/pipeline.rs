@@ -6,7 +6,7 @@
 use std::mem;
 use std::ops::ControlFlow;
 
-use nuthatch_budget::Demand;
+use nuthatch_budget::{Demand, SHORT_REPLY};
 use nuthatch_cluster::forwarding::control;
 use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
@@ -189,7 +189,9 @@ impl Batch<'_> {
                 }
             }
             let turn = match flow {
-                Flow::Done if replies.len() + self.engine.attachments.bytes() >= REPLIES_MAX => Turn::Flush,
+                Flow::Done if is_worth_a_write(replies.len() + self.engine.attachments.bytes()) => {
+                    Turn::Flush
+                }
                 Flow::Done => continue,
                 Flow::Close => Turn::Close,
                 Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(self.defer(args)),
@@ -314,12 +316,12 @@ impl Batch<'_> {
                 Handler::Node(which) => execute::node(batch, command, which, reply),
                 Handler::Transaction(which) => {
                     let flow = batch.transact(which, command, reply);
-                    batch.env.thread.end_atomic();
+                    batch.env.thread.end_atomic(flow);
                     flow
                 }
                 Handler::Script(which) => {
                     let flow = batch.run_script(which, command, reply);
-                    batch.env.thread.end_atomic();
+                    batch.env.thread.end_atomic(flow);
                     flow
                 }
                 Handler::Container => Flow::Done,
@@ -359,6 +361,12 @@ impl Batch<'_> {
             _exempt,
         }
     }
+}
+
+/// Whether so many bytes of replies are sent before the next request runs. While memory is short, a slow client holds few.
+#[inline]
+fn is_worth_a_write(bytes: usize) -> bool {
+    bytes >= SHORT_REPLY && (bytes >= REPLIES_MAX || BUDGET.limits_replies())
 }
 
 /// Brings what a window's commands will touch closer, one level for all of them before the next. A key alone has

@@ -26,9 +26,7 @@ pub(super) fn bounded<'r>(
 ) -> ReplyWriter<'r> {
     let can_grow = match spec.handler {
         Handler::Data(_) => return for_data(replies, spec, protocol, most),
-        Handler::Keyspace(_) if spec.is_repeatable() => {
-            |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok()
-        }
+        Handler::Keyspace(_) if spec.is_repeatable() => under_locks(true),
         Handler::Transaction(TransactionCommand::Exec) | Handler::Script(_) | Handler::Keyspace(_) => {
             |bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok()
         }
@@ -49,13 +47,18 @@ pub(super) fn for_data<'r>(
     protocol: Protocol,
     most: usize,
 ) -> ReplyWriter<'r> {
-    let can_grow = if spec.flags.contains(Flags::READONLY) {
+    let end = replies.len().saturating_add(most);
+    ReplyWriter::new(replies, protocol).up_to(end).metered(under_locks(spec.flags.contains(Flags::READONLY)))
+}
+
+/// How a reply grows under a slot's lock, where the thread must not block.
+#[inline]
+pub(super) fn under_locks(is_repeatable: bool) -> fn(usize) -> bool {
+    if is_repeatable {
         |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok()
     } else {
         |bytes| headroom::reserve(bytes, OnShortage::Overdraw).is_ok()
-    };
-    let end = replies.len().saturating_add(most);
-    ReplyWriter::new(replies, protocol).up_to(end).metered(can_grow)
+    }
 }
 
 /// Turns an error after which clients repeat the request into a plain one.
@@ -102,16 +105,26 @@ pub(super) fn complete(
 #[cold]
 pub(super) fn retry_for_memory(session: &Session, begin: Mark, reply: &mut ReplyWriter<'_>) -> Flow {
     let cut_reply = reply.is_cut().then(|| reply.since(begin).len());
-    let retries = headroom::request(|memory| {
-        memory
-            .take_shortage()
-            .is_some_and(|shortage| memory.plan_retry(shortage, cut_reply, clock::since_epoch()))
-    });
-    if !retries {
+    if !headroom::request(|memory| memory.plan_retry(cut_reply, clock::since_epoch())) {
         return Flow::Done;
     }
     reply.rewind(begin);
     session.retry(Condition::Memory)
+}
+
+/// Does that for a script or transaction that was refused memory before its first write.
+#[inline]
+pub(super) fn restart_if_short(
+    session: &Session,
+    begin: Mark,
+    flow: Flow,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
+    if flow == Flow::Done && headroom::must_restart() {
+        retry_for_memory(session, begin, reply)
+    } else {
+        flow
+    }
 }
 
 /// Drops a reply that was cut. A client that is over a configured limit is disconnected; any other gets an error.

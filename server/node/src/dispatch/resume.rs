@@ -71,13 +71,13 @@ impl Job {
         let is_in_conflict = rules.conflict.is_some_and(|conflict| {
             thread.node.engine.is_script_in_conflict(&self.runner.reservation, conflict)
         });
-        let growth = self.memory.earlier_growth();
-        if is_ended || is_in_conflict || growth < headroom::LARGE || BUDGET.process_limit().is_none() {
+        let held = self.memory.held();
+        if is_ended || is_in_conflict || held < headroom::LARGE || BUDGET.process_limit().is_none() {
             self.turn = None;
             return is_in_conflict && !is_ended;
         }
         let turn = self.turn.get_or_insert_with(|| BUDGET.reservation(Lane::Script));
-        turn.poll(growth as u64, 0, clock::since_epoch(), Waker::noop()) == Admission::Wait
+        turn.poll(held as u64, 0, clock::since_epoch(), Waker::noop()) == Admission::Wait
     }
 
     /// Runs one time slice. Returns the job if it is not done.
@@ -126,6 +126,15 @@ impl Job {
                 in_use,
             });
         }
+        let cut_reply = work.is_cut.then_some(work.reply.len());
+        let restarts = headroom::must_restart()
+            && headroom::request(|memory| memory.plan_retry(cut_reply, clock::since_epoch()));
+        let flow = if restarts { Flow::Retry } else { flow };
+        if restarts {
+            work.reply = Vec::new();
+            work.is_cut = false;
+        }
+        let memory = headroom::take_request();
         receipt::end_with(thread, batch.session, (!work.is_cut).then_some(&work.reply));
         drop(together);
         let (mut replies, protocol) = (work.reply, batch.session.protocol());
@@ -141,7 +150,7 @@ impl Job {
             .deed
             .and_then(|deed| Held::alone(&thread.node.effects, conditions.stake, deed, &replies));
         // A client that is gone is not told.
-        let _ = done.send(Done { reply: replies, flow, db: session.db, held });
+        let _ = done.send(Done { reply: replies, flow, db: session.db, held, memory });
         None
     }
 }
@@ -155,7 +164,7 @@ fn run_round(thread: &Thread) -> bool {
         let is_waiting = job.is_waiting(thread);
         has_run |= !is_waiting;
         let left = if is_waiting { Some(job) } else { job.run_slice(thread) };
-        thread.end_atomic();
+        thread.end_atomic(Flow::Done);
         jobs.borrow_mut().extend(left);
     }
     has_run

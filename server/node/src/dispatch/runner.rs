@@ -121,7 +121,7 @@ impl Runner {
         let most = (available / 3).max(least).min(BUDGET.share(Share::Request).max(HEAP_MIN / 4));
 
         self.vm.meter_growth(|bytes| {
-            headroom::reserve(bytes, OnShortage::Evict).is_ok() || headroom::growth() + bytes <= HEAP_MIN / 4
+            headroom::growth() + bytes <= HEAP_MIN / 4 || headroom::reserve(bytes, OnShortage::Evict).is_ok()
         });
         // In steps, so that it seldom changes.
         self.vm.set_limit(settings.lua_memory_limit.min(most & !((1 << 20) - 1)));

@@ -26,10 +26,10 @@ use super::batch::Batch;
 use super::command::Command;
 use super::env::Env;
 use super::job::Work;
-use super::reply::forbid_retry;
+use super::reply::{forbid_retry, restart_if_short};
 use super::route::{self, Unserved};
 use super::runner::{Isolation, Runner};
-use super::{account, execute, receipt, track};
+use super::{account, execute, nested, receipt, track};
 use crate::clients::monitors::Sender;
 use crate::state::deferral::{Blocker, Condition, Flow};
 use crate::state::session::Session;
@@ -68,6 +68,7 @@ impl Batch<'_> {
             // The link to a primary has no task that could resume a script.
             runner.isolation = Isolation::GlobalLock { may_suspend: false };
             self.freeze_time();
+            headroom::request(|memory| memory.note_write());
             let run = || {
                 let flow = self.run_isolated(&mut runner, command, args, reply);
                 // Only the global lock protects its slots.
@@ -81,9 +82,10 @@ impl Batch<'_> {
                 .alone(&thread.seat, run)
                 .unwrap_or_else(|| self.session.retry(Conflict::SUSPENDED))
         } else {
-            execute::serve(self, reply, |batch, reply| {
+            let flow = execute::serve(self, reply, |batch, reply| {
                 batch.reserve_and_run(&mut runner, command, request, reply)
-            })
+            });
+            restart_if_short(self.session, begin, flow, reply)
         };
         if flow == Flow::Suspended {
             // The job and the waiting connection each keep the arguments.
@@ -118,7 +120,10 @@ impl Batch<'_> {
         }
         // Only now, so that the scripts on a key see times in the order in which they run.
         self.freeze_time();
-        Ok(self.start(runner, prepared, request.args, reply))
+        nested::spare_keys(self.env.thread, runner.reservation.held(), request.spec, request.args);
+        let flow = self.start(runner, prepared, request.args, reply);
+        self.session.asking |= asking && headroom::must_restart();
+        Ok(flow)
     }
 
     /// Ends the isolation of a script or transaction whose records are in the log.
@@ -209,6 +214,7 @@ impl Batch<'_> {
             return Flow::Suspended;
         };
         if rules.has_effects {
+            let _ = headroom::reserve(self.env.thread.tap.final_copies(), OnShortage::Evict);
             forbid_retry(reply, begin);
         }
         self.tally.is_script_error = !rules.was_redirected && account::is_redirection(reply.since(begin));
@@ -217,7 +223,7 @@ impl Batch<'_> {
             node.effects.close();
         }
         progress.end();
-        (self.session.db, self.tally.error_counted) = (rules.db, counted);
+        (self.session.db, self.tally.error_counted) = (rules.db, counted && !headroom::must_restart());
         runner.tidy(&node.scripts);
         Flow::Done
     }

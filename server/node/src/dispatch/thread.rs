@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nuthatch_budget::SHORT_REPLY;
 use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, MemoryRules, Settings};
 use nuthatch_engine::internal::KeysInUse;
@@ -26,9 +27,11 @@ use super::window::Window;
 use crate::cluster::shard::waiting::Waiting;
 use crate::effects::tap::Tap;
 use crate::state::Node;
+use crate::state::deferral::Flow;
 use crate::state::stepper::queue::{Queue, Work};
 use crate::sys::data_clock::Offsets;
 use crate::sys::headroom::{self, OnShortage};
+use crate::sys::memory::BUDGET;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What the tasks of one thread share.
@@ -60,7 +63,7 @@ pub(crate) struct Thread {
     /// The long KEYS commands and the queries that read this node's data, and the queries that ask the shards.
     pub(crate) scans: Queue,
     pub(crate) forwarded_queries: Queue,
-    /// For transactions with many slots.
+    /// For a transaction that has to free memory.
     pub(crate) reservation: Cell<Option<nuthatch_engine::Reservation>>,
 }
 
@@ -92,9 +95,11 @@ impl Thread {
 
     /// A script or transaction has ended, or is suspended.
     #[inline]
-    pub(super) fn end_atomic(&self) {
+    pub(super) fn end_atomic(&self, flow: Flow) {
         self.in_use.borrow_mut().clear();
-        headroom::end_request();
+        if flow != Flow::Retry {
+            headroom::end_request();
+        }
     }
 
     /// The routes by the newest topology.
@@ -118,6 +123,9 @@ impl Thread {
 
 /// How many bytes are read at once.
 pub(crate) const READ_LEN: usize = 64 * 1024;
+
+/// The same while memory is short.
+pub(crate) const SHORT_READ: usize = 4096;
 
 /// Replies beyond this are written before more requests of the batch run.
 pub(crate) const REPLIES_MAX: usize = 256 * 1024;
@@ -217,7 +225,7 @@ impl EngineSide {
             .context(now, tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
         cx.can_allocate = match thread.node.effects.disk.is_logging() {
-            _ if sees_expired => |bytes| headroom::reserve_for_primary(bytes).is_ok(),
+            _ if sees_expired => |bytes| headroom::reserve(bytes, OnShortage::Exceed).is_ok(),
             // The engine asks for a result and one copy. The append log makes another.
             true => |bytes| headroom::reserve(bytes.saturating_add(bytes / 8 * 5), OnShortage::Retry).is_ok(),
             false => |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok(),
@@ -244,6 +252,16 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
+    /// Prepares for a batch while writes wait for memory. Returns how much to read, since that may have to be kept.
+    #[cold]
+    pub(crate) fn economize(&mut self) -> usize {
+        // A long reply asks for memory only if the buffer has to grow.
+        if BUDGET.limits_replies() {
+            self.replies.shrink_to(2 * SHORT_REPLY);
+        }
+        SHORT_READ
+    }
+
     fn new(seed: u64, config: &Config) -> Self {
         Self {
             engine: EngineSide::new(seed, config),

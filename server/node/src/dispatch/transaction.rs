@@ -15,7 +15,6 @@
 //! [`Engine::begin`]: nuthatch_engine::Engine::begin
 //! [`Engine::stand_still`]: nuthatch_engine::Engine::stand_still
 
-use nuthatch_budget::Share;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, HeldBack, Transaction, Watching};
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
@@ -24,31 +23,25 @@ use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::batch::Batch;
-use super::command::{Command, Origin, Scope};
+use super::command::{Command, Locks, Origin, Scope};
 use super::env::Env;
 use super::job::Work;
 use super::ledger::Deed;
 use super::refusal::busy_error;
-use super::reply::forbid_retry;
+use super::reply::{forbid_retry, restart_if_short};
 use super::route::queue::may_buffer;
 use super::route::{self, Unserved};
 use super::runner::Isolation;
 use super::thread::EngineSide;
-use super::{account, execute, receipt, reject, request};
+use super::{account, execute, nested, receipt, reject, request};
 use crate::admin;
-use crate::clients::admit_registrations;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::{Replies, Session};
-use crate::sys::headroom::OnShortage;
-use crate::sys::memory::BUDGET;
+use crate::sys::headroom::{OnShortage, RequestMemory};
 use crate::sys::{clock, headroom};
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
-
-/// In a full node, a transaction reserves more slots than these as a script does. Locked, their blocks would be in every slab, and
-/// no compaction could free memory for it.
-const LOCKED_MAX: usize = 16;
 
 impl<'a> Batch<'a> {
     /// Runs one of the commands that are never queued, or UNWATCH.
@@ -110,14 +103,11 @@ impl<'a> Batch<'a> {
         }
         execute::serve(self, reply, |batch, reply| {
             route::slot_here(&batch.env, batch.session, command)?;
-            match admit_registrations(command.args)
-                .map(|_| watch_keys(&batch.env, batch.session, batch.engine, command.args))
-            {
-                Err(error) => reply.error(error),
-                Ok(Err(Unserved::Conflict(_))) if batch.env.busy => {
+            match watch_keys(&batch.env, batch.session, batch.engine, command.args) {
+                Err(Unserved::Conflict(_)) if batch.env.busy => {
                     reply.error(busy_error(&batch.env.thread.node))
                 }
-                Ok(watched) => watched.map(|()| reply.ok())?,
+                watched => watched.map(|()| reply.ok())?,
             }
             Ok(if may_buffer(batch.session, &batch.engine.settings, batch.session.multi.watched_bytes()) {
                 Flow::Done
@@ -154,9 +144,6 @@ impl<'a> Batch<'a> {
             let watching = self.session.multi.watching.take();
             let begin = reply.mark();
             self.session.executing = true;
-            if queue.writes() {
-                headroom::request(|memory| memory.note_write());
-            }
             let flow = execute::serve(self, reply, |batch, reply| {
                 route::queue_here(&batch.env, batch.session, &queue)?;
                 match queue.fits_under_locks() {
@@ -188,28 +175,26 @@ impl<'a> Batch<'a> {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<Flow, Unserved> {
         let thread = self.env.thread;
-        let Some(mut transaction) = self.begin(queue, watching, reply)? else { return Ok(Flow::Done) };
+        let Some(transaction) = self.begin(queue, watching, reply)? else { return Ok(Flow::Done) };
         let begin = open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
         receipt::begin(thread, self.session);
-        if transaction.slot_count() > LOCKED_MAX && BUDGET.available() < BUDGET.share(Share::Request) as u64 {
-            let engine = &thread.node.engine;
-            let mut reservation = thread.reservation.take().unwrap_or_else(|| engine.reservation());
-            transaction.into_reservation(&mut reservation);
-            let (flow, _) =
-                self.run_all(&queue.commands, queue.writes(), Scope::Alone(reservation.held()), reply);
-            receipt::end(thread, self.session, reply, begin);
-            drop(together);
-            if engine.end_reservation(&mut self.engine.context(thread, self.env.now), &mut reservation) {
-                thread.node.released.notify_waiters();
-            }
-            thread.reservation.set(Some(reservation));
-            return Ok(flow);
-        }
-        let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Locks(&mut transaction), reply);
+        let mut locks = Locks::Held(transaction);
+        let (flow, _) =
+            self.run_all(&queue.commands, queue.writes(), Scope::Locks(&mut locks, &queue.commands), reply);
+        let flow = restart_if_short(self.session, begin, flow, reply);
         receipt::end(thread, self.session, reply, begin);
         drop(together);
-        transaction.end(&mut self.engine.context(self.env.thread, self.env.now));
+        let cx = &mut self.engine.context(thread, self.env.now);
+        match locks {
+            Locks::Held(transaction) => transaction.end(cx),
+            Locks::Reserved(mut reservation) => {
+                if thread.node.engine.end_reservation(cx, &mut reservation) {
+                    thread.node.released.notify_waiters();
+                }
+                thread.reservation.set(Some(reservation));
+            }
+        }
         Ok(flow)
     }
 
@@ -268,7 +253,9 @@ impl<'a> Batch<'a> {
             let begin = open_reply(self.session, queue.len(), reply);
             let together = thread.tap.gather();
             receipt::begin(thread, self.session);
+            nested::spare_queue(thread, &held, &queue.commands);
             let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Alone(&held), reply);
+            let flow = restart_if_short(self.session, begin, flow, reply);
             receipt::end(thread, self.session, reply, begin);
             drop(together);
             // For its commands time stood still, however long they took; not for those who waited for them.
@@ -299,7 +286,9 @@ impl<'a> Batch<'a> {
         let begin = open_reply(self.session, queue.len(), reply);
         let together = thread.tap.gather();
         receipt::begin(thread, self.session);
+        nested::spare_queue(thread, runner.reservation.held(), &queue.commands);
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
+        let flow = restart_if_short(self.session, begin, flow, reply);
         if flow == Flow::Suspended {
             let _ = headroom::reserve(reply.len_since(begin), OnShortage::Evict);
             let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
@@ -335,7 +324,7 @@ impl<'a> Batch<'a> {
                     (Origin::Transaction(Scope::Scripts(runner)), Handler::Script(script)) => {
                         batch.run_isolated(runner, script, command.args, reply)
                     }
-                    (origin, _) => execute::nested(batch, command, origin, reply),
+                    (origin, _) => nested::run(batch, command, origin, reply),
                 }
             })
             .unwrap_or_else(|refusal| {
@@ -348,7 +337,12 @@ impl<'a> Batch<'a> {
                     reply,
                 )
             });
+            if next == Flow::Retry {
+                return (Flow::Done, &[]);
+            }
             if next == Flow::Suspended {
+                // The connection has given up the queue, so the transaction cannot run again.
+                headroom::request(RequestMemory::note_write);
                 return (next, &commands[index..]);
             }
             silence_part(self.session, begin, reply);
@@ -361,6 +355,8 @@ impl<'a> Batch<'a> {
                 flow = next;
             }
         }
+        let thread = self.env.thread;
+        nested::obtain(thread, &mut origin, thread.tap.final_copies());
         (flow, &[])
     }
 }

@@ -23,6 +23,7 @@ use super::Effects;
 use super::invalidator::Invalidator;
 use crate::effects::log::lane::Lane;
 use crate::sys::headroom::{self, OnShortage};
+use crate::sys::memory::BUDGET;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What changes more than so many bytes of records is not kept together.
@@ -148,15 +149,51 @@ impl Tap {
         self.effects.log.seen(&self.lane, slot)
     }
 
+    /// What the gathered changes allocate under a slot's lock if they grow by so many bytes.
+    #[inline]
+    pub(crate) fn growth_for(&self, bytes: usize) -> usize {
+        let mut growth = 0;
+        if self.has_gathered.load(Ordering::Relaxed) {
+            let records = &self.gathered.lock().records;
+            // A record may be longer than its command.
+            growth += records.growth(bytes + headroom::LARGE / 4).map_or(0, |size| size - records.len());
+            if records.len() + bytes > GATHERED_MAX {
+                growth += self.log_copy(records.len() + bytes) + headroom::LARGE;
+            }
+        }
+        if self.effects.feed.is_on() && self.unit.lock().bytes() >= headroom::LARGE / UNIT_COPIES {
+            growth += headroom::LARGE;
+        }
+        growth
+    }
+
+    /// The same when they are complete, and are copied into the append log and for Redis replicas.
+    #[inline]
+    pub(crate) fn final_copies(&self) -> usize {
+        let mut copies = 0;
+        if self.effects.disk.is_logging() {
+            copies += self.log_copy(self.gathered.lock().records.len());
+        }
+        if self.effects.feed.is_on() {
+            let bytes = self.unit.lock().bytes();
+            copies +=
+                if bytes < headroom::LARGE / UNIT_COPIES { 0 } else { bytes * self.effects.feed.copies() };
+        }
+        copies
+    }
+
+    /// The append log's queue takes a copy, with an eighth to spare.
+    fn log_copy(&self, len: usize) -> usize {
+        if self.effects.disk.is_logging() { len + len / 8 } else { 0 }
+    }
+
     /// Adds a change that takes the records beyond [`GATHERED_MAX`].
     #[cold]
     fn gather_large(&self, gathered: &mut Group, db: usize, slot: Slot, effect: &Effect<'_>) {
         let (disk, len) = (&self.effects.disk, gathered.records.len() + effect.weight());
-        // The append log's queue takes a copy, with an eighth to spare.
-        let copy = if disk.is_logging() { len + len / 8 } else { 0 };
         let fits = (disk.is_logging() || self.effects.logs_groups() || gathered.is_stamped())
             && headroom::reserve(
-                copy.next_multiple_of(headroom::LARGE)
+                self.log_copy(len).next_multiple_of(headroom::LARGE)
                     + gathered.records.growth_for(effect).map_or(0, |size| size - gathered.records.len()),
                 OnShortage::Overdraw,
             )
@@ -266,8 +303,10 @@ impl EffectSink for Tap {
         self.effects.is_heard()
     }
 
-    fn reserve(&self, bytes: usize) {
-        let _ = headroom::reserve(bytes, OnShortage::Overdraw);
+    fn must_wait_for(&self, most: usize, exact: &dyn Fn() -> usize) -> bool {
+        // A reply's buffer has up to a quarter to spare.
+        let padded = |bytes: usize| bytes + bytes / 4;
+        padded(most) > BUDGET.unreserved() as usize && headroom::must_wait_for(padded(exact()))
     }
 
     #[inline]

@@ -331,6 +331,7 @@ impl<'a> Connection<'a> {
     fn turn_of_kept_input(&mut self) -> Turn {
         let Self { thread, session, decoder, socket, .. } = self;
         let mut scratch = thread.scratch.borrow_mut();
+        scratch.economize();
         let Scratch { replies, window, engine, .. } = &mut *scratch;
         let mut batch = Batch::new(thread, session, engine).attaching();
         let large =

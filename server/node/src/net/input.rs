@@ -16,8 +16,9 @@ use nuthatch_budget::RESERVED_FROM;
 use nuthatch_engine::SharedRequest;
 use tokio::io::AsyncReadExt;
 
+use super::socket::is_short_of_memory;
 use super::wire::Wire;
-use crate::dispatch::thread::READ_LEN;
+use crate::dispatch::thread::{READ_LEN, SHORT_READ};
 use crate::sys::headroom::{self, OnShortage};
 use crate::sys::memory::{BUDGET, Exempt};
 
@@ -133,6 +134,14 @@ impl Input {
         let len = self.bytes.len();
         match self.large.filter(|&size| self.len() < size && size <= ARRIVED_PART * self.len()) {
             Some(size) if self.start > 0 || self.bytes.capacity() != size => size,
+            // The rest of a short request does not wait for memory, so it gets little.
+            None if self.len() < SHORT_READ && is_short_of_memory() => {
+                if self.bytes.capacity() > len {
+                    0
+                } else {
+                    SHORT_READ
+                }
+            }
             None if self.bytes.capacity() - len < READ_LEN / 4 => {
                 len.clamp(READ_LEN / 4, 4 * SLICE).max(len / 4)
             }

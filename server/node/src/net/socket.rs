@@ -26,7 +26,7 @@ use super::wire::{DetachedWire, Wire};
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
 use crate::dispatch::logged_copies;
-use crate::dispatch::thread::{READ_LEN, Thread};
+use crate::dispatch::thread::{READ_LEN, SHORT_READ, Thread};
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 use crate::telemetry::totals::Total;
@@ -37,9 +37,6 @@ use crate::transport::stream::Stream;
 /// push back on a bulk loader that writes faster than the node executes, instead of driving it into the limit.
 const READ_AHEAD_AT_ONCE: usize = 1024 * 1024;
 const READ_AHEAD_DELAY: Duration = Duration::from_millis(50);
-
-/// While writes wait for memory, a read takes only so much, because what it brings may have to be kept.
-const SHORT_READ: usize = 4096;
 
 /// Replies up to this length are sent before anybody asks whether the client may hold so much.
 const LIMIT_CHECKED: usize = 16 * 1024;
@@ -104,7 +101,7 @@ impl DetachedSocket {
 }
 
 #[inline]
-fn is_short_of_memory() -> bool {
+pub(super) fn is_short_of_memory() -> bool {
     BUDGET.admit(true) == Admission::Wait
 }
 
@@ -169,7 +166,7 @@ impl<'a> Socket<'a> {
         poll_fn(|cx| {
             self.check_open()?;
             let mut scratch = self.thread.scratch.borrow_mut();
-            let len = if is_short_of_memory() { SHORT_READ } else { READ_LEN };
+            let len = if is_short_of_memory() { scratch.economize() } else { READ_LEN };
             let mut read = ReadBuf::new(&mut scratch.input[..len]);
             match Pin::new(&mut self.stream).poll_read(cx, &mut read)? {
                 // Others run before the next round of pushes, and more of them gather meanwhile.
@@ -424,7 +421,8 @@ impl<'a> Socket<'a> {
     fn poll_reserve(&mut self, cx: &mut Context<'_>, copies: usize) -> Poll<Result<(), Closed>> {
         let growth = self.input.growth();
         let size = self.input.len() + growth;
-        if growth == 0 || (size < RESERVES_FROM && !is_short_of_memory()) {
+        let is_short_request = self.input.len() < SHORT_READ && growth <= SHORT_READ;
+        if growth == 0 || is_short_request || (size < RESERVES_FROM && !is_short_of_memory()) {
             return Poll::Ready(Ok(()));
         }
         ready!(self.stream.poll_read_ready(cx))?;

@@ -4,8 +4,8 @@
 //! thread while it runs. A request that waits, or whose script is suspended, takes it back.
 
 use std::cell::RefCell;
+use std::thread;
 use std::time::Duration;
-use std::{mem, thread};
 
 use nuthatch_budget::{Admission, BLOCK_TIMEOUT, EVICTION_TIMEOUT, Share, Shortage};
 pub(crate) use nuthatch_budget::{LARGE, OnShortage};
@@ -14,7 +14,7 @@ use super::allocator::{self, ExemptGrowth};
 use super::memory::{self, BUDGET, Host};
 use super::{clock, slabs};
 
-/// For a thread that holds a lock which others need, or that renews a lease.
+/// For a thread that serves clients or renews a lease.
 pub(crate) const SHORT_WAIT: OnShortage = OnShortage::Wait(EVICTION_TIMEOUT);
 
 /// For as long as other threads make progress.
@@ -96,13 +96,27 @@ pub(crate) fn reserve(bytes: usize, on_shortage: OnShortage) -> Result<(), Short
 
 #[cold]
 fn reserve_large(bytes: usize, on_shortage: OnShortage) -> Result<(), Shortage> {
+    if matches!(on_shortage, OnShortage::Retry | OnShortage::Evict) {
+        begin_exemption();
+    }
+    with_thread(|memory, thread| memory.reserve(bytes, on_shortage, thread))
+}
+
+/// See [`RequestMemory::must_wait_for`].
+pub(crate) fn must_wait_for(bytes: usize) -> bool {
+    bytes >= LARGE && with_thread(|memory, thread| memory.must_wait_for(bytes, thread))
+}
+
+/// See [`RequestMemory::must_restart`].
+#[inline]
+pub(crate) fn must_restart() -> bool {
+    BUDGET.process_limit().is_some() && request(|memory| memory.must_restart())
+}
+
+fn with_thread<R>(work: impl FnOnce(&mut RequestMemory, &mut ThisThread) -> R) -> R {
     // An eviction reserves for its own records meanwhile.
     let mut running = RUNNING.replace(Running::IDLE);
-    if matches!(on_shortage, OnShortage::Retry | OnShortage::Evict) {
-        running.exempt.get_or_insert_with(allocator::exempt_growth);
-    }
-    let outcome =
-        running.memory.get_or_insert_with(new_request).reserve(bytes, on_shortage, &mut running.thread);
+    let outcome = work(running.memory.get_or_insert_with(new_request), &mut running.thread);
     RUNNING.set(running);
     outcome
 }
@@ -185,9 +199,8 @@ impl Drop for Scope {
     }
 }
 
-/// Returns the previous one.
-pub(crate) fn set_evictor(evictor: Option<Evictor>) -> Option<Evictor> {
-    RUNNING.with_borrow_mut(|running| mem::replace(&mut running.thread.evictor, evictor))
+pub(crate) fn set_evictor(evictor: Evictor) {
+    RUNNING.with_borrow_mut(|running| running.thread.evictor = Some(evictor));
 }
 
 /// How many more bytes this thread may allocate at once.

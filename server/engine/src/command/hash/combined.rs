@@ -10,6 +10,7 @@ use super::value_or_null;
 use crate::base::notice::Classes;
 use crate::command::CommandError::{self, Other, Worded};
 use crate::command::Handled;
+use crate::command::allocation::{announce, reply_bytes};
 use crate::command::args::{at_least_one, is, repeated};
 use crate::command::deadline::Form;
 use crate::engine::locked::{Emitter, LockedSlots};
@@ -192,6 +193,9 @@ fn get_and_apply(
 ) -> Handled {
     reply.array(fields.len());
     let found = slots.modify(cx, key, |hash: &mut Hash, emitter| {
+        announce(emitter.context(), hash.memory_bytes(), || {
+            reply_bytes(fields.iter().filter_map(|field| hash.get(field)))
+        })?;
         let mut event = None;
         for field in fields.iter() {
             let value = hash.get(field);
@@ -203,8 +207,9 @@ fn get_and_apply(
         if let Some(event) = event {
             emitter.notify(Classes::HASH, event);
         }
+        Ok::<_, CommandError>(())
     })?;
-    if found.is_none() {
+    if found.transpose()?.is_none() {
         fields.iter().for_each(|_| reply.null());
     }
     Ok(())

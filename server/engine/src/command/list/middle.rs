@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::base::End;
 use crate::base::notice::Classes;
-use crate::command::allocation::reserve;
+use crate::command::allocation::announce;
 use crate::command::args::{integer, is, negatable};
 use crate::command::{CommandError, Handled, elements};
 use crate::engine::locked::LockedSlots;
@@ -84,8 +84,8 @@ pub(in crate::command) fn linsert(
     Ok(())
 }
 
-/// LREM lists the positions of its matches. Beyond so many, it reserves the memory for that.
-const UNRESERVED_MATCHES: usize = 1 << 16;
+/// What LREM takes to list the position of a match.
+const PER_MATCH: usize = 2 * size_of::<usize>();
 
 pub(in crate::command) fn lrem(
     cx: &mut Context<'_>,
@@ -101,25 +101,18 @@ pub(in crate::command) fn lrem(
         Ok(count) => count,
     };
     let removed = slots.modify(cx, key, |list: &mut List, emitter| {
-        let remove = |list: &mut List, count| {
-            let removed = list.remove_matching(element, from, count, emitter.limits());
-            if !removed.is_empty() {
-                let packed: SmallVec<[u8; 16]> = Indexes::pack(&removed);
-                emitter.emit(Effect::ListRemove { key, from, indexes: Indexes(&packed), element });
-            }
-            removed.len()
-        };
-        let mut removed = remove(list, count.min(UNRESERVED_MATCHES));
-        if removed == UNRESERVED_MATCHES {
-            reserve(emitter.context(), list.len().min(count - removed) * 2 * size_of::<usize>());
-            removed += remove(list, count - removed);
-        }
-        if removed > 0 {
+        announce(emitter.context(), list.len().min(count) * PER_MATCH, || {
+            list.iter().filter(|item| item.is(element)).take(count).count() * PER_MATCH
+        })?;
+        let removed = list.remove_matching(element, from, count, emitter.limits());
+        if !removed.is_empty() {
+            let packed: SmallVec<[u8; 16]> = Indexes::pack(&removed);
+            emitter.emit(Effect::ListRemove { key, from, indexes: Indexes(&packed), element });
             emitter.notify(Classes::LIST, "lrem");
         }
-        removed
+        Ok::<_, CommandError>(removed.len())
     })?;
-    reply.count(removed.unwrap_or(0));
+    reply.count(removed.transpose()?.unwrap_or(0));
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::{event, pop_into};
 use crate::base::End;
 use crate::base::notice::Classes;
+use crate::command::allocation::announce;
 use crate::command::args::{MultiPop, is};
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::LockedSlots;
@@ -43,9 +44,9 @@ pub(crate) fn pop_first<'k>(
                     count
                 }
             };
-            pop_into(list, key, end, count, emitter, reply);
+            pop_into(list, key, end, count, emitter, reply)
         })?;
-        if popped.is_some() {
+        if popped.transpose()?.is_some() {
             return Ok(true);
         }
     }
@@ -64,6 +65,9 @@ pub(crate) fn move_element(
     let Some(element) = slots.look::<List>(cx, source)?.and_then(|list| list.peek(from)) else {
         return Ok(false);
     };
+    // It exists three more times until it is popped: here, in the destination and in the reply.
+    let copies = 3 * element.packed_len();
+    announce(cx, copies, || copies)?;
     let element: SmallVec<[u8; 128]> = SmallVec::from_slice(element.bytes(&mut text));
     slots.modify_or_create(cx, destination, |list: &mut List, emitter| {
         list.push(to, &element, emitter.limits());

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::base::notice::Classes;
 use crate::base::rng::Rng;
+use crate::command::allocation::{PER_REPLY_ELEMENT, announce};
 use crate::command::args::count;
 use crate::command::random::{self, Drawn};
 use crate::command::{CommandError, Handled, elements};
@@ -31,6 +32,10 @@ pub(in crate::command) fn spop(
     let mut rng = Rng::new(cx.rng.next_u64());
     let popped = slots.modify(cx, key, |set: &mut Set, emitter| {
         let count = wanted.unwrap_or(1).min(set.len());
+        // Each member is copied into the reply and into a record.
+        let copies = |bytes| 2 * (bytes + count * PER_REPLY_ELEMENT);
+        let bytes = set.memory_bytes();
+        announce(emitter.context(), copies(bytes), || copies(count * (bytes / set.len())))?;
         if wanted.is_some() {
             reply.set(count);
         }
@@ -43,8 +48,9 @@ pub(in crate::command) fn spop(
             set.iter().for_each(|member| elements::bulk(reply, member));
             emitter.take_all(set);
         }
+        Ok::<_, CommandError>(())
     })?;
-    match (popped, wanted) {
+    match (popped.transpose()?, wanted) {
         (Some(()), _) => {}
         (None, Some(_)) => reply.set(0),
         (None, None) => reply.null(),

@@ -6,6 +6,7 @@
 
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
+use super::super::allocation::{PER_ELEMENT, announce, reply_bytes};
 use super::super::args::{self, MultiPop};
 use super::super::{CommandError, Handled, elements};
 use crate::base::notice::Classes;
@@ -27,13 +28,26 @@ impl Pop {
     ) -> Result<bool, CommandError> {
         for key in keys {
             let popped = slots.modify(cx, key, |set: &mut SortedSet, emitter| {
-                self.pop(set, key, emitter, reply);
+                self.announce(set, emitter.context()).map(|()| self.pop(set, key, emitter, reply))
             })?;
-            if popped.is_some() {
+            if popped.transpose()?.is_some() {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Each member is copied into the reply and into a record.
+    fn announce(self, set: &SortedSet, cx: &Context<'_>) -> Handled {
+        let count = self.count.min(set.len());
+        let ranks = match self.from {
+            Extreme::Lowest => 0..count,
+            Extreme::Highest => set.len() - count..set.len(),
+        };
+        let scores = count * PER_ELEMENT;
+        announce(cx, 2 * set.memory_bytes() + scores, || {
+            2 * reply_bytes(set.range(ranks.clone()).map(|(member, _)| member)) + scores
+        })
     }
 
     fn pop(self, set: &mut SortedSet, key: &[u8], emitter: &Emitter<'_, '_>, reply: &mut ReplyWriter<'_>) {

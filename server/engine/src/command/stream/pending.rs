@@ -8,7 +8,9 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use super::group::Member;
 use super::nack::release;
 use super::{amount, edit, end, id, ids, no_key_or_group, reply_all, reply_entry, reply_id, start};
+use super::{delivered, most_delivered};
 use crate::base::time_shift::TimeShift;
+use crate::command::allocation::announce;
 use crate::command::args::{at_least_one, integer, is, parse_integer, repeated};
 use crate::command::{CommandError, Handled};
 use crate::engine::locked::{Emitter, LockedSlots};
@@ -230,6 +232,10 @@ pub(in crate::command) fn xclaim(
     let mut claim = Claim::new("XCLAIM", args, cx.now)?;
     let mut ids: Vec<StreamId> = args.skip(5).iter().map_while(|text| id(text).ok()).collect();
     let last = claim.options(args.skip(5 + ids.len()), cx.wall_offset)?;
+    if let Some(stream) = slots.look::<Stream>(cx, args.at(1))?.filter(|_| !claim.just_id) {
+        let entries = || ids.iter().filter_map(|&id| stream.entries().get(id));
+        announce(cx, most_delivered(stream), || delivered(entries(), usize::MAX))?;
+    }
     slots.modify(cx, args.at(1), |stream, emitter| {
         if last > cursor.last {
             edit(
@@ -268,6 +274,14 @@ pub(in crate::command) fn xautoclaim(
         }
     }
     group_of(cx, slots, args)?;
+    if let Some(stream) = slots.look::<Stream>(cx, args.at(1))?.filter(|_| !claim.just_id) {
+        announce(cx, most_delivered(stream), || {
+            let pending = stream.group(args.at(2)).into_iter().flat_map(|group| group.pending.range(first..));
+            let idle =
+                pending.take(count * ATTEMPTS).filter(|(_, entry)| is_idle(entry, claim.min_idle, claim.now));
+            delivered(idle.take(count).filter_map(|(&id, _)| stream.entries().get(id)), usize::MAX)
+        })?;
+    }
     slots.modify(cx, args.at(1), |stream, emitter| {
         claim.member.join(stream, emitter, claim.now);
         let pending_from =

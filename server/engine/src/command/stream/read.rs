@@ -3,17 +3,22 @@
 //! Who waits leaves a [`Reader`], in which `$` has become an ID. Unlike those who wait for a list, readers are not served strictly in turn:
 //! each is asked whether the stream has something for it.
 
+use std::cell::Cell;
+
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, Mark, Protocol, ReplyWriter};
 use smallvec::SmallVec;
 
 use super::group::Member;
-use super::{amount, edit, id, no_key_or_group, or_all, reply_entry, reply_entry_with, reply_id};
+use super::{
+    amount, delivered, edit, id, most_delivered, no_key_or_group, or_all, reply_entry, reply_entry_with,
+    reply_id,
+};
 use crate::command::CommandError::{self, Other};
-use crate::command::Request;
-use crate::command::allocation::{PER_ELEMENT, reserve};
+use crate::command::allocation::announce;
 use crate::command::args::{at_least_one, is, parse_integer};
 use crate::command::blocking::deadline_in;
+use crate::command::{Handled, Request};
 use crate::engine::locked::{Emitter, LockedSlots};
 use crate::store::context::Context;
 use crate::store::waiter::{Demand, ReadLimit, Reader};
@@ -210,6 +215,9 @@ impl Manner<'_> {
         streams: &[(&[u8], StreamId)],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, CommandError> {
+        if let Some(member) = self.member {
+            self.announce(cx, slots, member, streams)?;
+        }
         let (mark, now, mut answered) = (reply.deferred_array(), cx.now, 0);
         let mut budget = Budget { limit: self.total, start: mark, entries: 0 };
         for &(key, after) in streams {
@@ -246,6 +254,40 @@ impl Manner<'_> {
         Ok(answered > 0)
     }
 
+    /// A read in a group writes to one stream after the other, so it announces what it needs for all of them.
+    fn announce(
+        self,
+        cx: &mut Context<'_>,
+        slots: &mut LockedSlots<'_>,
+        member: Member<'_>,
+        streams: &[(&[u8], StreamId)],
+    ) -> Handled {
+        let mut needed = 0;
+        for &(key, after) in streams {
+            let Some(stream) = slots.look::<Stream>(cx, key)? else { continue };
+            let Some(group) = stream.group(member.group) else { continue };
+            let count = self.count.min(self.total.entries);
+            let earlier = needed;
+            let bytes = Cell::new(0);
+            announce(cx, earlier + most_delivered(stream), || {
+                let stored = |id| stream.entries().get(id);
+                let own = if after == NEW {
+                    let claimed = self.claimable(stream, cx.now).filter_map(|(id, _)| stored(id));
+                    let new = stream.entries().after(group.cursor.last).map(|(_, fields)| fields);
+                    delivered(claimed.chain(new).take(count), self.total.bytes)
+                } else {
+                    let first = after.next().unwrap_or(NEW);
+                    let pending = group.pending_from(first, Some(member.consumer)).take(count);
+                    delivered(pending.filter_map(|(&id, _)| stored(id)), self.total.bytes)
+                };
+                bytes.set(own);
+                earlier + own
+            })?;
+            needed += bytes.get();
+        }
+        Ok(())
+    }
+
     /// Gives a consumer what it claims, and then what nobody of its group was given.
     fn read_new(
         self,
@@ -270,7 +312,6 @@ impl Manner<'_> {
             }
             given.extend((before.is_some() || !self.no_ack).then_some((id, Delivery::next_count(count))));
         });
-        reserve(emitter.context(), given.len() * 2 * PER_ELEMENT);
         for (id, count) in given {
             member.take(stream, emitter, id, Delivery { time: now, count });
         }

@@ -93,6 +93,8 @@ pub(super) struct Source<'a> {
     pub(super) takes_parts: bool,
     pub(super) next_id: &'a AtomicU64,
     pub(super) admit: &'a dyn Fn(usize) -> bool,
+    /// Whether a scan stops at a value that needs so much memory.
+    pub(super) lacks: &'a dyn Fn(usize) -> bool,
     pub(super) out: &'a dyn Fn(Piece),
 }
 
@@ -109,9 +111,9 @@ impl<'a> Source<'a> {
         work(Output { part_len: self.slice / PARTS_PER_SLICE, take: &take })
     }
 
-    /// About how many bytes of a large value are in memory at once, encoded.
+    /// About how much memory a large value takes while it is encoded. Buffers grow by doubling.
     fn held_bytes(&self, entry: &Entry) -> usize {
-        match entry.value() {
+        2 * match entry.value() {
             ValueRef::String(_) | ValueRef::Object(_) if self.takes_parts => self.slice_bytes(entry),
             ValueRef::String(_) | ValueRef::Object(_) | ValueRef::Module(_) => entry.plain_bytes(),
         }
@@ -161,6 +163,11 @@ impl Progress {
 
     fn is_unsaved(&self, source: &Source<'_>, key: &[u8]) -> bool {
         !self.is_scanned && Table::point(source.hash.of(key)) >= self.cursor && !self.early.contains(key)
+    }
+
+    pub(super) fn memory_to_prepare(&self, source: &Source<'_>, key: &[u8]) -> usize {
+        let entry = source.entry(key).filter(|entry| entry.plain_bytes() > source.slice);
+        entry.filter(|_| self.is_unsaved(source, key)).map_or(0, |entry| source.held_bytes(entry))
     }
 
     /// Saves what a change of `key` may touch.
@@ -256,8 +263,10 @@ impl Progress {
                 // The cursor can rest between any two points.
                 bucket.sort_by_cached_key(|entry| point(entry));
                 for entries in bucket.chunk_by(|entry, next| point(entry) == point(next)) {
-                    let must_stop = at_large == AtLarge::Stop
-                        && entries.iter().any(|entry| entry.plain_bytes() > source.slice);
+                    let must_stop = entries.iter().any(|entry| {
+                        entry.plain_bytes() > source.slice
+                            && (at_large == AtLarge::Stop || (source.lacks)(source.held_bytes(entry)))
+                    });
                     if must_stop || keys.len() >= full {
                         self.cursor = point(entries[0]);
                         return must_stop;
@@ -279,8 +288,7 @@ impl Progress {
         if entry.plain_bytes() <= source.slice {
             return file::entry(keys, entry, used, source.version, source.shift);
         }
-        // Buffers grow by doubling.
-        let needed = 2 * source.held_bytes(entry);
+        let needed = source.held_bytes(entry);
         let _charge = Charge::new(needed);
         if !(source.admit)(needed) {
             return;

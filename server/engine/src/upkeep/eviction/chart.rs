@@ -15,7 +15,7 @@ use super::{Among, Candidate, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::store::slot::{Gate, Place};
+use crate::store::slot::{Gate, Place, SlotData};
 use crate::store::standing::Queues;
 use crate::store::tuning::Uses;
 use crate::store::weights::Counts;
@@ -62,11 +62,11 @@ impl Chart {
     }
 
     #[inline]
-    pub(super) fn spares(&self, hash: u64) -> bool {
-        self.in_use.as_ref().is_some_and(|in_use| in_use.contains(hash))
+    pub(super) fn spares(&self, slot: &SlotData, key: &[u8], hash: u64) -> bool {
+        self.in_use.as_ref().is_some_and(|in_use| in_use.contains(slot, key, hash))
     }
 
-    /// Locks a slot, unless it is busy or to be spared.
+    /// Locks a slot, unless it is busy.
     #[inline]
     pub(super) fn lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
         match &self.in_use {

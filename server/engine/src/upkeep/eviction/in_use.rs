@@ -10,13 +10,13 @@ use hashbrown::HashSet;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::mark::Holder;
-use crate::store::slot::Place;
+use crate::store::slot::{Place, SlotData};
 use crate::store::touched::HeldBack;
 
 /// A set of up to so many keys keeps its memory.
 const KEPT: usize = 1024;
 
-/// The keys that a script or transaction has used, in slots that it does not keep locked.
+/// The keys that a script or transaction has named or listed.
 #[derive(Debug, Default)]
 pub struct KeysInUse {
     /// The other keys of its reserved slots stay open to eviction.
@@ -55,8 +55,9 @@ impl KeysInUse {
         }
     }
 
-    pub(super) fn contains(&self, hash: u64) -> bool {
-        self.hashes.contains(&(hash as u32))
+    /// A watched key may be the transaction's own, and serving a blocked client could lock more slots.
+    pub(super) fn contains(&self, slot: &SlotData, key: &[u8], hash: u64) -> bool {
+        self.hashes.contains(&(hash as u32)) || slot.attention().is_some_and(|attention| attention.has(key))
     }
 
     /// Locks a slot in which keys may be evicted. It never waits, because the thread may hold any other lock.
@@ -65,7 +66,6 @@ impl KeysInUse {
             return None;
         }
         let slot = engine.existing_slot(place)?.try_lock_for(Duration::ZERO)?;
-        // Serving a blocked client could lock more slots, and a watched key may be the transaction's own.
-        (!slot.mark.excludes(self.holder) && !slot.is_attended()).then_some(slot)
+        (!slot.mark.excludes(self.holder)).then_some(slot)
     }
 }

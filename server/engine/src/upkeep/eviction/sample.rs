@@ -45,6 +45,9 @@ const BUCKET_SURPLUS: usize = 3;
 /// Where few keys have an expiry time, a sample for a volatile policy passes over the others. After so many it serves one eviction only.
 const PASSED_MAX: usize = 4096;
 
+/// How many keys tell the average size of those with an expiry time.
+const SIZE_SAMPLES: u64 = 64;
+
 /// An entry whose time has come is as stale as can be.
 pub(super) const EXPIRED: u64 = u64::MAX;
 
@@ -137,6 +140,20 @@ impl Engine {
         }
     }
 
+    /// An estimate of the memory that a volatile policy can free.
+    #[doc(hidden)]
+    pub fn expiring_bytes(&self, rng: &mut Rng) -> u64 {
+        let mut chart = Chart::default();
+        let mut sampled = 0;
+        for _ in 0..SIZE_SAMPLES {
+            let Some(place) = chart.draw(self, Among::Expiring, rng) else { return 0 };
+            let Some(slot) = chart.lock(self, place) else { continue };
+            let draw = Draw { place, dice: rng.next_u64(), is_independent: true };
+            draw.visit(&slot, Among::Expiring, |entry| sampled += entry.memory_bytes() as u64);
+        }
+        sampled * chart.keys() / SIZE_SAMPLES
+    }
+
     /// `None` if the key is gone, or has changed since an earlier call sampled it.
     fn key_of(&self, chart: &Chart, candidate: &Candidate, is_fresh: bool) -> Option<Key> {
         let slot = chart.lock(self, candidate.place)?;
@@ -147,7 +164,7 @@ impl Engine {
                 key = Some(Key::from_slice(entry.key()));
             }
         });
-        key.filter(|_| slot.gate == Gate::Open && !chart.spares(candidate.hash))
+        key.filter(|key| slot.gate == Gate::Open && !chart.spares(&slot, key, candidate.hash))
     }
 
     /// Replaces the chart's candidates.
@@ -182,7 +199,7 @@ impl Engine {
                         Some(_) | None => ranker.rank(self, place.db, entry, usage, cx.now),
                     };
                     let hash = self.hash().of(entry.key());
-                    if chart.spares(hash) {
+                    if chart.spares(&slot, entry.key(), hash) {
                         return;
                     }
                     chart.candidates.push(Candidate {

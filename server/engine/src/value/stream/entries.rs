@@ -328,7 +328,7 @@ impl Entries {
         }
     }
 
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.memory + self.nodes.capacity() * size_of::<Node>()
     }
 }

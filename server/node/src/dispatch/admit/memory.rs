@@ -1,12 +1,13 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
-use nuthatch_budget::{Admission, Load, Share};
+use nuthatch_budget::{Load, Share};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand,
 };
 use nuthatch_proto::resp::Args;
 
 use crate::clients::pubsub::Kind;
+use crate::clients::registration_cost;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
 use crate::dispatch::eviction;
@@ -23,9 +24,26 @@ pub(in crate::dispatch) const RESERVES_FROM: usize = headroom::LARGE / 4;
 /// What a stored element takes beside its bytes.
 const PER_ELEMENT: usize = 32;
 
+/// From so many keys or channels on, their registrations are reserved.
+const MANY_NAMES: usize = 512;
+
+/// Whether the node keeps an entry for each key or channel of the command.
+fn registers(spec: &CommandSpec) -> bool {
+    use NodeCommand::{PSubscribe, SSubscribe, Subscribe};
+    spec.flags.contains(Flags::BLOCKING)
+        || matches!(
+            spec.handler,
+            Handler::Node(Subscribe | PSubscribe | SSubscribe)
+                | Handler::Transaction(TransactionCommand::Watch)
+        )
+}
+
 /// About how much a command allocates for copies of its arguments. It reserves results and replies itself.
 pub(in crate::dispatch) fn memory_needed(node: &Node, spec: &CommandSpec, args: Args<'_>) -> usize {
     let bytes = args.bytes();
+    if args.len() >= MANY_NAMES && registers(spec) {
+        return registration_cost(args.len(), bytes);
+    }
     if bytes + PER_ELEMENT * args.len() < RESERVES_FROM || !spec.flags.contains(Flags::WRITE) {
         return bytes;
     }
@@ -47,6 +65,7 @@ pub(crate) fn logged_copies(node: &Node) -> usize {
 #[inline]
 fn needed_to_begin(node: &Node, session: &Session, Command { spec, args, .. }: Command<'_>) -> usize {
     match (spec.handler, session.multi.queue.as_deref()) {
+        (_, None) if args.len() >= MANY_NAMES && registers(spec) => memory_needed(node, spec, args),
         _ if args.bytes() + PER_ELEMENT * args.len() + session.multi.queued_bytes() < RESERVES_FROM => 0,
         (Handler::Transaction(TransactionCommand::Exec), Some(queue)) if session.proxy.is_none() => {
             let stores = queue.requests().filter(|(spec, _)| spec.flags.contains(Flags::DENYOOM));
@@ -121,9 +140,6 @@ pub(in crate::dispatch) fn must_wait(
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
         return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
-    }
-    if flags.contains(Flags::READONLY) {
-        return BUDGET.admit(false) == Admission::Wait && !has_waited_enough();
     }
     flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
 }

@@ -12,10 +12,9 @@ use crate::dispatch::command::{Caller, Command, Origin, first_slot};
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::reply::forbid_retry;
 use crate::dispatch::runner::{Isolation, Rules};
-use crate::dispatch::{account, execute, request, resolve};
+use crate::dispatch::{account, nested, request, resolve};
 use crate::state::deferral::Flow;
 use crate::state::queue::NO_SLOT;
-use crate::sys::headroom::OnShortage;
 use crate::sys::{clock, headroom};
 
 /// How long a script runs before the other connections of its thread do.
@@ -77,7 +76,8 @@ impl Host for Commands<'_, '_> {
         let now = clock::since_epoch();
         self.batch.engine.polled_time = now;
         let may_suspend = self.isolation != Isolation::GlobalLock { may_suspend: false };
-        if self.progress.is_killed() || self.batch.env.thread.node.scripts.running.is_stopped() {
+        let is_stopped = self.batch.env.thread.node.scripts.running.is_stopped();
+        if self.progress.is_killed() || is_stopped || headroom::must_restart() {
             Control::Kill
         } else if may_suspend && now >= self.slice_end {
             Control::Suspend
@@ -104,17 +104,18 @@ impl Host for Commands<'_, '_> {
             isolation: self.isolation,
         });
         let most = self.batch.engine.settings.lua_memory_limit;
-        let mut writer = ReplyWriter::new(reply, protocol)
-            .up_to(most)
-            .metered(|bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok());
+        let mut writer = ReplyWriter::new(reply, protocol).up_to(most);
         let begin = writer.mark();
         let outcome = request::run(self.batch, command, &mut origin, &mut writer, |batch, origin, reply| {
-            execute::nested(batch, command, origin, reply)
+            nested::run(batch, command, origin, reply)
         });
         self.rules.was_redirected |=
             matches!(outcome, Err(Refusal::Redirect(_))) || account::is_redirection(writer.since(begin));
         match outcome {
             Err(refusal) => return Err(self.reject(Some(spec), refusal.into())),
+            Ok(Flow::Retry) if headroom::must_restart() => {
+                return Err(NotRun::Rejected(Rejected(nested::NO_MEMORY.into())));
+            }
             Ok(Flow::Retry | Flow::Pending | Flow::Suspended) => return Err(NotRun::Later),
             Ok(Flow::Done | Flow::Close) => {}
         }

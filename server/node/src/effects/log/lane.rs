@@ -95,7 +95,12 @@ impl Records {
 
     /// The size of the new buffer, if this change needs one.
     pub(crate) fn growth_for(&self, effect: &Effect<'_>) -> Option<usize> {
-        let (needed, capacity) = (self.bytes.len() + effect.weight() + OTHER_FIELDS, self.bytes.capacity());
+        self.growth(effect.weight() + OTHER_FIELDS)
+    }
+
+    /// The same for so many more bytes.
+    pub(crate) fn growth(&self, more: usize) -> Option<usize> {
+        let (needed, capacity) = (self.bytes.len() + more, self.bytes.capacity());
         (needed > capacity).then(|| needed.max(2 * capacity))
     }
 

@@ -50,10 +50,14 @@ impl Connection<'_> {
                 request.memory = headroom::new_request();
                 return Ok(Resume::Retry(request));
             }
-            Deferral::Finish(task, rules) => {
-                self.finish(task, rules, request).await?;
-                Turn::Done { drained: true }
-            }
+            Deferral::Finish(task, rules) => match self.finish(task, rules, &mut request).await? {
+                Flow::Retry => {
+                    self.await_condition(Condition::Memory, &mut request).await?;
+                    return Ok(Resume::Retry(request));
+                }
+                Flow::Close => Turn::Close,
+                Flow::Done | Flow::Pending | Flow::Suspended => Turn::Done { drained: true },
+            },
             Deferral::TakeOver(Link::Blocked) => {
                 self.socket.settle();
                 return Box::pin(self.blocked(request)).await;
@@ -89,8 +93,8 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Runs the rest of a command, and sends its reply.
-    async fn finish(&mut self, task: Task, rules: Rules, mut request: Deferred) -> Result<(), Closed> {
+    /// Runs the rest of a command, and sends its reply. A script may instead have to run again with more memory.
+    async fn finish(&mut self, task: Task, rules: Rules, request: &mut Deferred) -> Result<Flow, Closed> {
         let stake = request.stake.or_else(|| self.stake());
         let Self { thread, links, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
@@ -103,7 +107,7 @@ impl Connection<'_> {
         }
         client.begin_wait(request.args.as_args().bytes());
         let (flow, held) = {
-            let mut outcome = pin!(run(task, thread, *links, session, &mut request, &mut replies));
+            let mut outcome = pin!(run(task, thread, *links, session, request, &mut replies));
             if rules == Rules::Script {
                 socket.wait(on_eof, |cx| outcome.as_mut().poll(cx)).await?
             } else {
@@ -111,6 +115,9 @@ impl Connection<'_> {
             }
         };
         client.end_wait(clock::now());
+        if flow == Flow::Retry {
+            return Ok(flow);
+        }
 
         let args = request.args.as_args();
         if thread.node.users.audit.is_some()
@@ -138,7 +145,7 @@ impl Connection<'_> {
         if rules != Rules::Idle {
             self.note_written();
         }
-        if flow == Flow::Close { Err(Closed) } else { Ok(()) }
+        Ok(flow)
     }
 
     /// A request has ended outside its first batch, and may have written.

@@ -160,13 +160,21 @@ impl SnapshotSink for Sink {
     fn admit(&self, bytes: usize) -> bool {
         // Any thread may get here, and not all of them end their reservations.
         let _scope = headroom::scope();
-        if headroom::reserve(bytes, headroom::LONG_WAIT).is_ok()
-            || headroom::reserve(bytes, OnShortage::Overdraw).is_ok()
-        {
+        if headroom::reserve(bytes, OnShortage::Overdraw).is_ok() {
             return true;
         }
         self.failure.get_or_init(|| format!("a large value needs {bytes} bytes of free memory to be saved"));
         false
+    }
+
+    fn lacks(&self, bytes: usize) -> bool {
+        bytes >= headroom::LARGE && bytes > headroom::available()
+    }
+
+    fn with_memory(&self, bytes: usize, work: &mut dyn FnMut()) {
+        let _scope = headroom::scope();
+        let _ = headroom::reserve(bytes, headroom::LONG_WAIT);
+        work();
     }
 
     /// Work that cannot be deferred takes free memory before it blocks its thread.
