@@ -4,7 +4,8 @@
 //! demand then lowers the data's limit, and it waits until that memory is free.
 //!
 //! Requests grow, so half-finished ones could fill their share and wait for each other. Therefore one at a time, the *leader*, is
-//! admitted at any size.
+//! admitted at any size. The role passes to the next request at once while all others are within the clients' share, so a slow client
+//! within that share delays nobody.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -176,7 +177,11 @@ impl<P: Process> Budget<P> {
             let fits_as_small =
                 size <= SMALL && table.queues[lane].small + more <= self.share(Share::SmallRequests) as u64;
             if !fits_as_small && !self.fits(table, lane, more) {
-                if table.queues[lane].leader.is_none() {
+                let others = table.queues[lane].size - table.size_of(Some(id));
+                let is_client = lane <= Lane::Forwarded as usize;
+                if table.queues[lane].leader.is_none()
+                    || (is_client && others <= self.share(Share::Clients) as u64)
+                {
                     table.set_leader(lane, Some(id));
                 } else if size > SMALL {
                     // It will lead in its turn, whatever smaller ones take meanwhile.

@@ -519,6 +519,11 @@ impl Client {
         self.pushes.is_over(bytes, self.class(), &self.limits, clock::now())
     }
 
+    /// The lowest limit for its output.
+    pub(crate) fn output_limit(&self) -> usize {
+        self.limits.lowest(self.class())
+    }
+
     /// Ends it if it holds more output than its class may, or has for too long.
     pub(crate) fn end_if_over_limit(&self) {
         self.end_if_holds(self.held().output);

@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use nuthatch_budget::Share;
 use parking_lot::Mutex;
 
 use super::Client;
@@ -95,8 +96,11 @@ impl Budget {
         self.active.store(unevictable + used, Relaxed);
         candidates.sort_unstable_by_key(|&(bytes, _)| Reverse(bytes));
         let now = clock::now();
-        let has_queue = BUDGET.has_queued_clients();
-        let share = BUDGET.client_limit();
+        let share = if BUDGET.has_queued_clients() {
+            BUDGET.share(Share::Clients) as u64
+        } else {
+            BUDGET.client_limit()
+        };
         let mut stalled = 0;
         for (bytes, client) in &candidates {
             if (1..used).contains(&self.limit.load(Relaxed)) {
@@ -107,7 +111,7 @@ impl Budget {
         for (bytes, client) in candidates.iter().rev() {
             if !client.is_killed() && client.is_stalled(now) {
                 stalled += *bytes as u64;
-                if stalled > share || (has_queue && client.has_reservation()) {
+                if stalled > share {
                     client.disconnect(Limit::ProcessMemory);
                 }
             }

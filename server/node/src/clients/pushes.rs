@@ -46,6 +46,11 @@ impl OutputLimits {
         self.0.store(limits.into());
     }
 
+    pub(super) fn lowest(&self, class: Class) -> usize {
+        let OutputLimit { hard, soft, .. } = self.of(class);
+        [hard, soft].into_iter().filter(|&limit| limit > 0).fold(BYTES_MAX, u64::min) as usize
+    }
+
     fn of(&self, class: Class) -> OutputLimit {
         self.0.load()[class as usize]
     }

@@ -4,8 +4,7 @@
 //! are borrowed between two awaits and never across one. A connection has buffers of its own ([`Socket`]) only while
 //! requests or replies wait; an idle one has none.
 //!
-//! Order: no request runs before all earlier replies were taken; a batch whose replies pass
-//! [`REPLIES_MAX`] is interrupted, written, and gone on with. Requests are answered in the order they came, also when
+//! Order: a batch whose replies pass [`REPLIES_MAX`] is interrupted, written, and gone on with. Requests are answered in the order they came, also when
 //! one of them has to wait for something ([`Turn::Wait`]). What others push to the client is written between two replies:
 //! after each command, and whenever the connection waits for something.
 //!
@@ -210,7 +209,7 @@ impl<'a> Connection<'a> {
                 if !self.session.auth.authenticated() {
                     return Err(self.socket.disconnect(Limit::OutputBuffer));
                 }
-                Box::pin(self.socket.flush()).await?;
+                Box::pin(self.socket.flush_or_run_ahead()).await?;
             }
             self.session.release_invalidations();
             self.thread.node.clients.enforce_memory_limit();
@@ -279,7 +278,7 @@ impl<'a> Connection<'a> {
                     Resume::Retry(request) => Box::pin(self.run_again(request)).await?,
                     Resume::Turn(turn) => turn,
                 },
-                Turn::Close => return Err(Closed),
+                Turn::Close => return Box::pin(self.socket.flush()).await.and(Err(Closed)),
             };
         }
     }
@@ -334,6 +333,7 @@ impl<'a> Connection<'a> {
         scratch.economize();
         let Scratch { replies, window, engine, .. } = &mut *scratch;
         let mut batch = Batch::new(thread, session, engine).attaching();
+        let buffered = socket.input.len();
         let large =
             socket.input.offer_large().and_then(|buffer| batch.run_large(decoder, buffer, window, replies));
         let turn = if let Some((turn, rest)) = large {
@@ -346,6 +346,7 @@ impl<'a> Connection<'a> {
             turn
         };
         drop(batch);
+        socket.note_requests(buffered - socket.input.len());
         socket.input.expect(decoder.pending_argument());
         socket.note_input(decoder.allocated());
         if let Turn::Done { .. } = turn { Turn::Done { drained: !socket.input.is_ready() } } else { turn }
@@ -387,11 +388,11 @@ impl<'a> Connection<'a> {
         sent
     }
 
-    /// Sends replies that are no turn's, and what was pushed meanwhile, and waits until the client has taken them.
+    /// Sends replies that are no turn's, and what was pushed meanwhile.
     async fn send_apart(&mut self, replies: &mut Vec<u8>) -> Result<(), Closed> {
         self.session.client.take_pushes(replies);
         self.socket.send(replies)?;
-        self.socket.flush().await
+        self.socket.flush_or_run_ahead().await
     }
 
     /// Runs a command that was held back, or that has to be routed again; it may have to wait once more.
@@ -404,7 +405,7 @@ impl<'a> Connection<'a> {
             self.hold_for_flush().await?;
         }
         self.send()?;
-        self.socket.flush().await?;
+        self.socket.flush_or_run_ahead().await?;
         self.session.release_invalidations();
         self.note_written();
         Ok(turn)

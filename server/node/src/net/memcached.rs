@@ -16,15 +16,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use nuthatch_acl::PasswordHash;
-use nuthatch_budget::RESERVED_FROM;
+use nuthatch_budget::{RESERVED_FROM, Share};
 use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
 use nuthatch_proto::internal::item::Header;
 use tokio::io::{AsyncRead, ReadBuf};
 
+use super::socket::is_worth_running;
 use crate::admin::info::memcached::stats;
 use crate::clients::{Client, Limit};
 use crate::dispatch::thread::{REPLIES_MAX, Thread};
 use crate::sys::allocator::exempt_growth;
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 use crate::transport::stream::Stream;
 
@@ -85,6 +87,8 @@ pub(super) struct Translator {
     unread: Queue,
     /// Replies that the stream has not taken.
     unsent: Queue,
+    /// The bytes of requests that were translated since all replies were last sent.
+    requests: usize,
     charged: usize,
     has_written_silently: bool,
 }
@@ -142,6 +146,7 @@ impl Translator {
             backlog: Backlog::Incomplete,
             unread: Queue::default(),
             unsent: Queue::default(),
+            requests: 0,
             charged: 0,
             has_written_silently: false,
         }
@@ -161,15 +166,24 @@ impl Translator {
         !self.unsent.is_empty() || (self.output == Direction::Open && self.stream.has_unsent())
     }
 
+    /// Whether requests wait for the unsent replies.
+    fn is_backed_up(&self) -> bool {
+        let replies = self.unsent.len();
+        let may_run = replies < BUDGET.share(Share::Clients).min(self.client.output_limit() / 2)
+            && is_worth_running(replies, self.requests, self.untranslated.len());
+        self.has_unsent() && !may_run
+    }
+
     pub(super) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.has_unsent() { self.stream.poll_write_ready(cx) } else { Poll::Ready(Ok(())) }
     }
 
     pub(super) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let is_blocked = self.has_unsent() && self.stream.poll_write_ready(cx).is_pending();
+        let is_writable = self.has_unsent() && self.stream.poll_write_ready(cx).is_ready();
         let is_ready = match self.codec.progress() {
             _ if !self.unread.is_empty() => true,
-            _ if self.has_unsent() => !is_blocked,
+            _ if is_writable => true,
+            _ if self.has_unsent() && self.is_backed_up() => false,
             Progress::Paused => return Poll::Pending,
             Progress::Closed => true,
             Progress::Ready => self.backlog != Backlog::Incomplete || self.has_ended() || self.must_reset(),
@@ -214,9 +228,11 @@ impl Translator {
                 self.unread.consume(len);
                 break;
             }
-            let is_blocked = self.has_unsent() && self.poll_flush(cx).is_pending();
+            let has_unsent = self.has_unsent() && self.poll_flush(cx).is_pending();
+            let is_blocked = has_unsent && self.is_backed_up();
             match (self.codec.progress(), self.backlog) {
                 _ if is_blocked => {}
+                (Progress::Closed, _) if has_unsent => return Poll::Pending,
                 (Progress::Closed, _) => break,
                 // The next write lets it go on, and the connection reads again after each.
                 (Progress::Paused, _) => return Poll::Pending,
@@ -232,7 +248,7 @@ impl Translator {
                 }
             }
             if self.input == Direction::Ended {
-                return if self.has_ended() && !is_blocked { Poll::Ready(()) } else { Poll::Pending };
+                return if self.has_ended() && !has_unsent { Poll::Ready(()) } else { Poll::Pending };
             }
             let kept = self.untranslated.len();
             if kept >= RESERVED_FROM
@@ -290,6 +306,7 @@ impl Translator {
         let resp = &mut *thread.translated.borrow_mut();
         resp.clear();
         let fresh = &buffer.filled()[start..];
+        let buffered = self.untranslated.len() + fresh.len();
         if fresh.is_empty() {
             let taken = self.codec.read_requests(&self.untranslated, max_item_size, thread, resp);
             self.untranslated.consume(taken);
@@ -299,6 +316,8 @@ impl Translator {
                 self.untranslated.push(&fresh[taken..]);
             }
         }
+        self.requests =
+            if self.unsent.is_empty() { 0 } else { self.requests + buffered - self.untranslated.len() };
         if !self.has_written_silently && self.codec.has_silent_write() {
             self.has_written_silently = true;
             self.stream.set_reset_on_close(true);
@@ -321,7 +340,8 @@ impl Translator {
 
     /// Translates replies, and sends them as far as the stream takes them. Returns how many bytes it has translated.
     pub(super) fn try_write(&mut self, thread: &Thread, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        if self.has_unsent() && !self.try_flush() {
+        let is_only_flush = || slices.iter().all(|slice| slice.is_empty());
+        if self.has_unsent() && !self.try_flush() && (is_only_flush() || self.is_backed_up()) {
             return Err(ErrorKind::WouldBlock.into());
         }
         let _growth = exempt_growth();
@@ -338,11 +358,11 @@ impl Translator {
         Ok(taken)
     }
 
-    /// Sends what the thread's buffer holds. No earlier reply may be unsent.
+    /// Sends what the thread's buffer holds.
     #[inline]
     fn send(&mut self, out: &mut Vec<u8>) {
         if !out.is_empty() && self.output == Direction::Open {
-            let written = self.stream.try_write(out);
+            let written = if self.unsent.is_empty() { self.stream.try_write(out) } else { Ok(0) };
             if let Some(len) = self.note_write(written)
                 && len < out.len()
             {

@@ -1,8 +1,5 @@
 //! Replies on their way out: one write per batch, and what the socket does not take is kept until it does.
 //!
-//! No further request runs while something is kept, so a client that never reads costs one batch of replies at most. That is
-//! limited together with the messages pushed to the client (`pushes`).
-//!
 //! Large strings are not in the buffer of replies but attached to it, and one vectored write sends both.
 
 use std::collections::VecDeque;
@@ -16,48 +13,60 @@ use super::wire::Wire;
 /// Up to so many bytes are copied to be kept.
 const COPIED_MAX: usize = 64 * 1024;
 
+/// The replies of further batches join a segment until it has this length.
+const SEGMENT_LEN: usize = 16 * 1024;
+
 /// How many attachments one write is offered.
 const ATTACHMENTS_PER_WRITE: usize = 32;
 
 /// A write is offered no further attachment after so many bytes of them. Offering a compressed value decompresses it.
 const ATTACHED_BYTES_PER_WRITE: usize = 512 * 1024;
 
-/// Bytes that the socket has not taken yet.
+/// Replies that the socket has not taken yet, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    kept: Vec<u8>,
+    segments: VecDeque<Segment>,
+    /// The sums over them.
+    size: Size,
+}
+
+#[derive(Debug, Default)]
+struct Segment {
+    bytes: Vec<u8>,
     /// How many of them are sent.
     sent: usize,
-    /// What is left of the attachments. Bytes of `kept` follow each of them.
+    /// What is left of the attachments. Bytes of the segment follow each of them.
     attached: VecDeque<Attachment>,
-    /// How long they were.
-    borrowed: usize,
+    size: Size,
+}
+
+/// In bytes.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Size {
+    pub(super) allocated: usize,
+    /// On loan from the store, or shared with other clients.
+    pub(super) borrowed: usize,
+    /// The requests that have run while these replies were waiting.
+    pub(super) requests: usize,
 }
 
 impl Output {
     /// Whether everything was sent.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.kept.len() == self.sent
+        self.segments.is_empty()
     }
 
-    /// The memory held until everything is sent.
-    pub(super) fn allocated(&self) -> usize {
-        self.kept.capacity()
+    pub(super) fn size(&self) -> Size {
+        self.size
     }
 
-    /// The bytes that it has on loan from the store.
-    pub(super) fn borrowed(&self) -> usize {
-        self.borrowed
-    }
-
-    /// Keeps the replies without sending any yet.
-    #[cold]
-    pub(super) fn withhold(&mut self, replies: &mut Vec<u8>, attached: Attachments) {
-        self.borrowed = attached.bytes();
-        self.attached = attached.into_iter().collect();
-        self.keep(replies, 0);
-        replies.clear();
+    /// Requests of so many bytes have run.
+    pub(super) fn note_requests(&mut self, bytes: usize) {
+        if let Some(last) = self.segments.back_mut() {
+            last.size.requests += bytes;
+            self.size.requests += bytes;
+        }
     }
 
     /// Like [`Self::send`], for replies with attachments.
@@ -67,29 +76,25 @@ impl Output {
         replies: &mut Vec<u8>,
         attached: Attachments,
     ) -> io::Result<()> {
-        self.borrowed = attached.bytes();
-        self.attached = attached.into_iter().collect();
-        let written = write(stream, replies, &mut self.sent, &mut self.attached);
-        let result =
-            written.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) });
-        if result.is_err() || self.sent == replies.len() {
-            *self = Self::default();
-        } else {
-            // Attachments know their places in the whole buffer.
-            let sent = self.sent;
-            self.keep(replies, 0);
-            self.sent = sent;
+        let mut attached = attached.into_iter().collect();
+        let mut sent = 0;
+        if self.is_empty() {
+            let written = write(stream, replies, &mut sent, &mut attached);
+            if let Some(error) = written.err().filter(|error| error.kind() != ErrorKind::WouldBlock) {
+                replies.clear();
+                return Err(error);
+            }
         }
-        replies.clear();
-        result
+        self.keep(replies, sent, attached);
+        Ok(())
     }
 
     /// Sends the replies of a batch, or as much of them as the socket takes; keeps the rest and empties `replies`, also when the
     /// client is gone.
-    /// Nothing may be kept from before.
     #[inline]
     pub(super) fn send(&mut self, stream: &mut Wire<'_>, replies: &mut Vec<u8>) -> io::Result<()> {
-        let sent = match stream.try_write(replies) {
+        let written = if self.is_empty() { stream.try_write(replies) } else { Ok(0) };
+        let sent = match written {
             Ok(sent) => sent,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
             Err(error) => {
@@ -99,32 +104,63 @@ impl Output {
             }
         };
         if sent < replies.len() {
-            self.keep(replies, sent);
+            self.keep(replies, sent, VecDeque::new());
         }
         replies.clear();
         Ok(())
     }
 
+    /// Keeps the replies from `sent` on, and empties their buffer.
     #[cold]
-    fn keep(&mut self, replies: &mut Vec<u8>, sent: usize) {
-        if replies.len() - sent < COPIED_MAX {
-            self.kept.extend_from_slice(&replies[sent..]);
+    pub(super) fn keep(&mut self, replies: &mut Vec<u8>, sent: usize, mut attached: VecDeque<Attachment>) {
+        let unsent = &replies[sent..];
+        if unsent.is_empty() {
+            return replies.clear();
+        }
+        let is_short = unsent.len() < COPIED_MAX;
+        let may_append = is_short && self.segments.back().is_some_and(|last| last.bytes.len() < SEGMENT_LEN);
+        if !may_append {
+            self.segments.push_back(Segment::default());
+        }
+        let Some(last) = self.segments.back_mut() else { return };
+        if is_short {
+            for attachment in &mut attached {
+                attachment.at = attachment.at - sent + last.bytes.len();
+            }
+            last.bytes.extend_from_slice(unsent);
+            replies.clear();
         } else {
             // Much is not copied: the batch's buffer itself is kept, and the thread gets a fresh one.
-            self.kept = std::mem::take(replies);
-            self.kept.shrink_to_fit();
-            self.sent = sent;
+            last.bytes = std::mem::take(replies);
+            last.bytes.shrink_to_fit();
+            last.sent = sent;
         }
+        let borrowed: usize = attached.iter().map(|attachment| attachment.bytes.size()).sum();
+        last.attached.append(&mut attached);
+        last.size.borrowed += borrowed;
+        self.size.borrowed += borrowed;
+        self.size.allocated += last.bytes.capacity() - last.size.allocated;
+        last.size.allocated = last.bytes.capacity();
     }
 
-    /// Ready when the socket has taken some of what is kept.
+    /// Ready when the socket has taken some of what is kept, or of what the stream itself holds.
     pub(super) fn poll_write(&mut self, stream: &mut Wire<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        loop {
+        let mut nothing = Segment::default();
+        if self.is_empty() {
             ready!(stream.poll_write_ready(cx))?;
-            match write(stream, &self.kept, &mut self.sent, &mut self.attached) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+        }
+        let first = self.segments.front_mut().unwrap_or(&mut nothing);
+        loop {
+            match write(stream, &first.bytes, &mut first.sent, &mut first.attached) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => ready!(stream.poll_write_ready(cx))?,
                 written => break written?,
             }
+        }
+        if first.sent == first.bytes.len() {
+            self.size.allocated -= first.size.allocated;
+            self.size.borrowed -= first.size.borrowed;
+            self.size.requests -= first.size.requests;
+            self.segments.pop_front();
         }
         if self.is_empty() {
             *self = Self::default();

@@ -311,17 +311,17 @@ impl Driver<'_, '_> {
         self.await_reader().await
     }
 
-    /// Waits until the client has taken its replies.
+    /// Waits until the client has taken its replies, or has sent more than those.
     async fn await_reader(&mut self) -> Result<(), Closed> {
         if self.socket.is_flushed() {
             return self.socket.flush().await;
         }
-        if let Ok(flushed) = Box::pin(timeout(SLOW_READER, self.socket.flush())).await {
+        if let Ok(flushed) = Box::pin(timeout(SLOW_READER, self.socket.flush_or_run_ahead())).await {
             return flushed;
         }
         let Entry { attachment, waiter, .. } = &self.channels.host;
         let _excused = [attachment, waiter].map(|attachment| attachment.as_ref().map(Attachment::excuse));
-        self.socket.flush().await
+        self.socket.flush_or_run_ahead().await
     }
 
     /// Waits for a slow subscriber. Its backlog gathers here, where it outlasts the primary.

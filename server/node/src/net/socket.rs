@@ -1,8 +1,8 @@
 //! A client's socket with its buffers and their limits.
 //!
 //! Many clients write a whole pipeline before they read a reply, so a server that stops reading would deadlock with them.
-//! Every wait of a connection therefore goes through [`Socket::wait`], which keeps reading. The requests are only
-//! buffered: none runs until earlier replies are sent, which keeps the output small.
+//! Every wait of a connection therefore goes through [`Socket::wait`], which keeps reading and writing. While replies are unsent,
+//! further requests run only if they are longer than those replies, so the node keeps whichever is smaller.
 //!
 //! A client that must wait for memory is not read from.
 
@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
 use super::input::{Input, RESERVES_FROM};
-use super::output::Output;
+use super::output::{Output, Size};
 use super::wire::{DetachedWire, Wire};
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
@@ -105,6 +105,12 @@ pub(super) fn is_short_of_memory() -> bool {
     BUDGET.admit(true) == Admission::Wait
 }
 
+/// Whether more requests should run while so many bytes of `replies` are unsent. `requests` have caused those, and `buffered` wait.
+/// A long backlog pays for a trial, since its replies may be shorter.
+pub(super) fn is_worth_running(replies: usize, requests: usize, buffered: usize) -> bool {
+    replies <= requests + buffered / 8
+}
+
 impl<'a> Socket<'a> {
     pub(super) fn new(thread: &'a Thread, client: Arc<Client>, stream: Stream) -> Self {
         let stream = Wire::new(thread, &client, stream);
@@ -185,11 +191,9 @@ impl<'a> Socket<'a> {
     /// Waits for more bytes of an incomplete request; `false` if there are none but pushes.
     #[cold]
     pub(super) async fn read_more(&mut self) -> Result<bool, Closed> {
-        // The request is also copied into the store and the logs.
-        let copies = 1 + logged_copies(&self.thread.node);
         poll_fn(|cx| {
             self.check_open()?;
-            let filled = match self.poll_reserve(cx, copies)? {
+            let filled = match self.poll_reserve(cx)? {
                 Poll::Ready(()) => self.poll_fill(cx)?,
                 Poll::Pending => Poll::Pending,
             };
@@ -241,7 +245,7 @@ impl<'a> Socket<'a> {
     #[cold]
     fn withhold(&mut self, uncommitted: Box<Uncommitted>, replies: &mut Vec<u8>, attached: Attachments) {
         self.uncommitted = Some(uncommitted);
-        self.output.withhold(replies, attached);
+        self.output.keep(replies, 0, attached.into_iter().collect());
     }
 
     /// Waits until the publishers of the withheld messages are committed.
@@ -255,7 +259,7 @@ impl<'a> Socket<'a> {
             let condition = Stake { reign: uncommitted.epoch_number, insync: true, wrote: false, offset };
             poll_fn(|cx| waiting.poll(reign, id, &condition, cx.waker())).await
         });
-        match self.wait(OnEof::Continue, |cx| verdict.as_mut().poll(cx)).await? {
+        match self.wait_with(OnEof::Continue, |_, cx| verdict.as_mut().poll(cx)).await? {
             Verdict::Send => Ok(()),
             Verdict::Wait | Verdict::Doubt => Err(self.reset()),
         }
@@ -301,34 +305,79 @@ impl<'a> Socket<'a> {
     /// Waits until the client has taken its replies. As long as it takes some it is not idle.
     #[cold]
     pub(super) async fn flush(&mut self) -> Result<(), Closed> {
-        self.client.set_pending_output(self.output.allocated());
+        self.flush_until(|_| false).await
+    }
+
+    /// The same, or until requests have arrived that should run first.
+    #[cold]
+    pub(super) async fn flush_or_run_ahead(&mut self) -> Result<(), Closed> {
+        // An invalidation on another connection must not overtake its reply, and a channel has its own flow control.
+        if self.client.tracker().is_some() || self.client.forwarded.is_some() {
+            return self.flush().await;
+        }
+        let most = BUDGET.share(Share::Request).min(self.client.output_limit() / 2);
+        self.flush_until(|socket| {
+            let Size { allocated, borrowed, requests } = socket.output.size();
+            let replies = allocated + borrowed;
+            socket.input.is_ready()
+                && replies < most
+                && is_worth_running(replies, requests, socket.input.len())
+        })
+        .await
+    }
+
+    async fn flush_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<(), Closed> {
+        self.charge_output();
         if self.is_flushed() {
             return Ok(());
         }
-        self.client.set_borrowed_output(self.output.borrowed());
         self.client.set_active(clock::now());
         self.client.settle();
         self.client.end_if_over_limit();
         if let Some(uncommitted) = self.uncommitted.take() {
             Box::pin(self.await_commit(*uncommitted)).await?;
         }
-        while !self.is_flushed() {
-            self.wait_with(OnEof::Continue, |socket, cx| socket.output.poll_write(&mut socket.stream, cx))
-                .await??;
-            self.client.set_active(clock::now());
-        }
-        self.client.set_pending_output(0);
-        self.client.set_borrowed_output(0);
-        Ok(())
+        self.wait_with(OnEof::Continue, |socket, cx| match socket.poll_flush(cx) {
+            Poll::Pending if is_done(socket) => Poll::Ready(Ok(())),
+            flushed @ (Poll::Ready(_) | Poll::Pending) => flushed,
+        })
+        .await?
     }
 
-    /// Waits until `poll` is ready, and buffers what the client sends meanwhile.
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Closed>> {
+        while !self.is_flushed() {
+            ready!(self.output.poll_write(&mut self.stream, cx))?;
+            self.client.set_active(clock::now());
+            self.charge_output();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn charge_output(&self) {
+        let Size { allocated, borrowed, .. } = self.output.size();
+        self.client.set_pending_output(allocated);
+        self.client.set_borrowed_output(borrowed);
+    }
+
+    /// Requests of so many bytes have run from the connection's own buffer.
+    pub(super) fn note_requests(&mut self, bytes: usize) {
+        self.output.note_requests(bytes);
+    }
+
+    /// Waits until `poll` is ready. Meanwhile it buffers what the client sends, and writes its earlier replies.
     pub(super) async fn wait<T>(
         &mut self,
         on_eof: OnEof,
         mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Result<T, Closed> {
-        self.wait_with(on_eof, |_, cx| poll(cx)).await
+        self.wait_with(on_eof, |socket, cx| {
+            // A client that has gone does not cancel a command halfway.
+            if socket.uncommitted.is_none() && matches!(socket.poll_flush(cx), Poll::Ready(Err(Closed))) {
+                socket.output = Output::default();
+            }
+            poll(cx)
+        })
+        .await
     }
 
     async fn wait_with<T>(
@@ -356,11 +405,11 @@ impl<'a> Socket<'a> {
             {
                 return Poll::Pending;
             }
-            if self.input.len() >= READ_AHEAD_AT_ONCE {
+            if self.input.len() >= READ_AHEAD_AT_ONCE && self.input.is_ready() {
                 ready!(delay.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_DELAY))).as_mut().poll(cx));
             }
             if must_read {
-                ready!(self.poll_reserve(cx, 0))?;
+                ready!(self.poll_reserve(cx))?;
             }
             if ready!(self.poll_fill(cx))? > 0 {
                 self.client.set_active(clock::now());
@@ -370,7 +419,11 @@ impl<'a> Socket<'a> {
             }
             let silence = || clock::now().0.saturating_sub(self.client.last_active().0);
             self.eof.get_or_insert_with(|| silence() >= CLIENT_TIMEOUT_MIN_MS);
-            if on_eof == OnEof::Close { Poll::Ready(Err(Closed)) } else { Poll::Pending }
+            if on_eof == OnEof::Close && self.output.is_empty() {
+                Poll::Ready(Err(Closed))
+            } else {
+                Poll::Pending
+            }
         })
         .await
     }
@@ -417,15 +470,18 @@ impl<'a> Socket<'a> {
         }
     }
 
-    /// Waits until there is input, and `memory-limit` admits the buffer for it with so many copies.
-    fn poll_reserve(&mut self, cx: &mut Context<'_>, copies: usize) -> Poll<Result<(), Closed>> {
+    /// Waits until there is input, and `memory-limit` admits the buffer for it.
+    fn poll_reserve(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Closed>> {
         let growth = self.input.growth();
         let size = self.input.len() + growth;
-        let is_short_request = self.input.len() < SHORT_READ && growth <= SHORT_READ;
-        if growth == 0 || is_short_request || (size < RESERVES_FROM && !is_short_of_memory()) {
+        let held = size + self.output.size().allocated;
+        let is_small = held <= 2 * SHORT_READ || (held < RESERVES_FROM && !is_short_of_memory());
+        if growth == 0 || is_small {
             return Poll::Ready(Ok(()));
         }
         ready!(self.stream.poll_read_ready(cx))?;
+        // A request that is still arriving is going to be copied into the store and the logs.
+        let copies = if self.input.is_ready() { 0 } else { 1 + logged_copies(&self.thread.node) };
         let is_free = if growth > BUDGET.share(Share::Request) {
             growth as u64 <= BUDGET.unreserved()
         } else {

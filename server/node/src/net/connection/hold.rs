@@ -164,7 +164,7 @@ impl<'a> Connection<'a> {
             let mut notices = Vec::new();
             client.take_notices(&mut notices);
             self.socket.send(&mut notices)?;
-            self.socket.flush().await?;
+            self.socket.flush_or_run_ahead().await?;
             client.set_pending_output(replies.len());
         };
         let doubts = match outcome {

@@ -24,6 +24,9 @@ impl Connection<'_> {
     ) -> Result<Exit, Closed> {
         self.session.proxy.get_or_insert_default();
         let ended = self.forward_rounds(links, detached).await;
+        if matches!(ended, Ok(Exit::Close)) {
+            self.socket.flush().await?;
+        }
         if self.thread.node.draining_since.get().is_some() && !matches!(ended, Ok(Exit::Move(_))) {
             // A client that expects no replies would not notice that its requests are discarded.
             if self.session.client.listener.is_memcached() || self.session.replies == Replies::Off {
@@ -51,6 +54,9 @@ impl Connection<'_> {
             let turn = if let Some(request) = postponed.take() {
                 self.turn_of_request(request)
             } else {
+                if !self.socket.is_flushed() {
+                    Box::pin(self.socket.flush_or_run_ahead()).await?;
+                }
                 let mut next = pin!(self.next_turn());
                 poll_fn(|cx| {
                     forwarder.poll_idle(cx);

@@ -62,8 +62,14 @@ impl Connection<'_> {
                 self.socket.settle();
                 return Box::pin(self.blocked(request)).await;
             }
-            Deferral::TakeOver(Link::Follower) => Box::pin(self.follow(request.args)).await?,
-            Deferral::TakeOver(Link::Standby) => return Err(Box::pin(self.serve_standby()).await),
+            Deferral::TakeOver(Link::Follower) => {
+                self.socket.flush().await?;
+                Box::pin(self.follow(request.args)).await?
+            }
+            Deferral::TakeOver(Link::Standby) => {
+                self.socket.flush().await?;
+                return Err(Box::pin(self.serve_standby()).await);
+            }
         };
         Ok(Resume::Turn(turn))
     }
@@ -261,6 +267,6 @@ async fn sending_pushes<T>(
         let mut pushed = Vec::new();
         client.take_pushes(&mut pushed);
         socket.send(&mut pushed)?;
-        socket.flush().await?;
+        socket.flush_or_run_ahead().await?;
     }
 }
