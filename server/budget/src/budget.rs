@@ -51,6 +51,9 @@ pub enum Account {
     /// Lua heaps and cached EVAL texts.
     Scripts,
     Buffers,
+    /// The parts of the buffers that no reservation covers: messages for clients, and their channels and watched or awaited keys.
+    Pushes,
+    Registrations,
     /// How far arriving slots may take the data over its limit. They are dropped for that, and no other key is.
     Arriving,
 }
@@ -349,6 +352,21 @@ impl<P: Process> Budget<P> {
     #[inline]
     pub fn client_limit(&self) -> u64 {
         self.process_limit().map_or(UNLIMITED, |limit| self.spare().max(Share::Clients.of(limit)))
+    }
+
+    /// Whether clients have so many messages to read that publishers should slow down.
+    #[inline]
+    pub fn has_many_pushes(&self) -> bool {
+        let pushes = self.get(Account::Pushes);
+        pushes > self.share(Share::Clients) as u64 && pushes > self.spare()
+    }
+
+    /// By how much pushes and registrations exceed their share, or what the data leaves if that is more.
+    #[inline]
+    pub fn excess_of_queues(&self) -> u64 {
+        let queues = self.get(Account::Pushes) + self.get(Account::Registrations);
+        let excess = queues.saturating_sub(self.share(Share::Queues) as u64);
+        if excess == 0 { 0 } else { excess.min(queues.saturating_sub(self.spare())) }
     }
 
     /// Whether a queue whose writer cannot wait holds so much that it is dropped, even if it is a replica's.

@@ -46,6 +46,10 @@ pub enum Share {
     Read,
     /// The buffers of all clients in a full node.
     Clients,
+    /// Their unread messages, channels, and watched or awaited keys.
+    Queues,
+    /// The keys that tracking clients have read.
+    Tracking,
     /// The reservations that are admitted beside one of any size.
     SmallRequests,
     /// The buffers without a reservation for which keys are evicted.
@@ -84,9 +88,10 @@ impl Share {
             / match self {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request => 3,
-                Self::Own => 4,
+                Self::Own | Self::Queues => 4,
                 Self::Clients | Self::DelayedHistory => 8,
                 Self::Read => 10,
+                Self::Tracking => 16,
                 Self::Lag => 20,
                 Self::SmallRequests | Self::BesideSlots => 32,
                 Self::Overshoot | Self::Kernel => 64,

@@ -10,10 +10,12 @@ mod budget;
 pub(crate) mod channel_state;
 mod listener;
 pub(crate) mod maintenance;
+pub(crate) mod message;
 pub(crate) mod monitors;
 pub(crate) mod pause;
 pub(crate) mod pubsub;
 pub(crate) mod pushes;
+mod pushing;
 mod registry;
 mod reservation;
 pub(crate) mod tracking;
@@ -33,10 +35,9 @@ use self::budget::{Account, Buffer};
 pub(crate) use self::budget::{Limit, registration_cost};
 pub(crate) use self::listener::{Forwarded, ListenerKind};
 use self::pubsub::Subscriptions;
-use self::pushes::{Class, OutputLimits, Pushes, Take};
+use self::pushes::{Class, OutputLimits, Pushes};
 pub(crate) use self::registry::Clients;
-use crate::sys::headroom::OnShortage;
-use crate::sys::memory::{BUDGET, Exempt};
+use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 use crate::telemetry::counters::Counter;
 use crate::transport::stream::Address;
@@ -170,6 +171,8 @@ pub(crate) struct TransactionState {
     pub(crate) bytes: usize,
     /// How many keys are watched.
     pub(crate) watched: usize,
+    /// Their part of `bytes`.
+    pub(crate) watched_bytes: usize,
     /// Whether one of them has changed.
     pub(crate) touched: Option<TouchFlag>,
 }
@@ -185,11 +188,6 @@ pub(crate) struct Held {
     pub(crate) arguments: usize,
     /// Of replies and pushes that it has not taken.
     pub(crate) output: usize,
-}
-
-/// Keeps a large message from evicting keys while it moves between buffers.
-fn exempt_copies(bytes: usize) -> Option<Exempt> {
-    (bytes > headroom::LARGE).then(|| Exempt::new(2 * bytes))
 }
 
 impl Client {
@@ -252,7 +250,8 @@ impl Client {
 
     /// Notes how far its transaction is.
     pub(crate) fn set_transaction(&self, state: TransactionState) {
-        self.charge(Buffer::Transaction, state.bytes);
+        let queued = state.bytes - state.watched_bytes;
+        self.account.lock().set([(Buffer::Transaction, queued), (Buffer::Watched, state.watched_bytes)]);
         *self.transaction.lock() = state;
     }
 
@@ -364,7 +363,7 @@ impl Client {
     /// The bytes that count towards `client-query-buffer-limit`.
     pub(crate) fn query_bytes(&self) -> usize {
         let account = self.account.lock();
-        account.get(Buffer::Input) + account.get(Buffer::Transaction)
+        account.get(Buffer::Input) + account.get(Buffer::Transaction) + account.get(Buffer::Watched)
     }
 
     /// Notes that a command waits, and how long its arguments are.
@@ -391,7 +390,7 @@ impl Client {
     }
 
     pub(crate) fn borrowed_output(&self) -> usize {
-        self.account.lock().get(Buffer::Borrowed)
+        self.account.lock().borrowed()
     }
 
     /// Notes that it does something: it takes a reply.
@@ -430,7 +429,7 @@ impl Client {
             input: account.get(Buffer::Input) + account.get(Buffer::Translation),
             input_room: account.get(Buffer::InputSpare),
             arguments: account.get(Buffer::Arguments),
-            output: account.get(Buffer::Output) + account.get(Buffer::Borrowed) + account.get(Buffer::Pushes),
+            output: account.get(Buffer::Output) + account.get(Buffer::Pushes) + account.borrowed(),
         }
     }
 
@@ -479,6 +478,7 @@ impl Client {
     /// Notes that it is a replica, for good.
     pub(crate) fn set_follower(&self) {
         self.signals.fetch_or(FOLLOWER, Ordering::Relaxed);
+        self.account.lock().exclude_from_shares();
     }
 
     /// Whether it is the server that this one follows.
@@ -552,95 +552,6 @@ impl Client {
     /// Records why the connection is about to close, for the log and INFO. The first cause wins.
     pub(crate) fn note_exceeded(&self, limit: Limit) {
         let _ = self.exceeded.set(limit);
-    }
-
-    /// Disconnects the client if the process has no memory for its copy of a message.
-    fn make_room(&self, bytes: usize) -> (headroom::Scope, Option<Exempt>) {
-        let reserved = headroom::scope();
-        // A replica's copy was admitted with the write.
-        let fits = if self.is_follower() {
-            headroom::reserve(bytes, OnShortage::Exceed).is_ok()
-        } else {
-            headroom::reserve(bytes, headroom::SHORT_WAIT).is_ok()
-        };
-        if !fits {
-            self.disconnect(Limit::ProcessMemory);
-        }
-        (reserved, exempt_copies(bytes))
-    }
-
-    /// Appends bytes that are RESP to what its task writes between two replies, and wakes the task. From any thread.
-    pub(crate) fn push(&self, bytes: &[u8]) {
-        let _copying = self.make_room(bytes.len());
-        self.push_with(|out, _| out.extend_from_slice(bytes));
-    }
-
-    /// The same with an array, which is a push to a client that speaks RESP3.
-    pub(crate) fn push_array(&self, array: &[u8]) {
-        let _copying = self.make_room(array.len());
-        self.push_with(|out, protocol| {
-            let begin = out.len();
-            out.extend_from_slice(array);
-            if let Some(header) = out.get_mut(begin) {
-                *header = if protocol == Protocol::Resp3 { b'>' } else { b'*' };
-            }
-        });
-    }
-
-    /// The same with whatever `write` writes in the protocol that the client speaks then.
-    pub(crate) fn push_with(&self, write: impl FnOnce(&mut Vec<u8>, Protocol)) {
-        let mut before = KILLED;
-        self.pushes.append(
-            |out| {
-                if !self.is_killed() {
-                    write(out, self.protocol());
-                    before = self.signals.fetch_or(PUSHED, Ordering::Release);
-                }
-            },
-            |len| self.charge(Buffer::Pushes, len),
-        );
-        if before & KILLED == 0 {
-            self.end_if_over_limit();
-        }
-        // If something was there before, the task was woken for that and takes all of it.
-        if before & (KILLED | PUSHED) == 0 {
-            self.wake();
-        }
-    }
-
-    /// Whether something was pushed that its task has not taken.
-    #[inline]
-    pub(crate) fn is_pushed(&self) -> bool {
-        self.signals.load(Ordering::Acquire) & PUSHED != 0
-    }
-
-    /// Moves a piece of what was pushed to the end of the replies; [`Self::is_pushed`] while there is more. Only its own
-    /// task may, and only between two replies.
-    #[cold]
-    pub(crate) fn take_pushes(&self, replies: &mut Vec<u8>) {
-        self.take(replies, Take::Piece);
-    }
-
-    /// The same with everything that was pushed.
-    #[cold]
-    pub(crate) fn take_all_pushes(&self, replies: &mut Vec<u8>) {
-        self.take(replies, Take::All);
-    }
-
-    fn take(&self, replies: &mut Vec<u8>, take: Take) {
-        let _moving = exempt_copies(self.account.lock().get(Buffer::Pushes));
-        self.pushes.take(replies, take, |left| {
-            self.charge(Buffer::Pushes, left);
-            if left == 0 {
-                self.signals.fetch_and(!PUSHED, Ordering::Relaxed);
-            }
-        });
-        // After `PUSHED` is cleared, so that a notice that comes in between is not missed.
-        self.take_notices(replies);
-        if replies.len() > headroom::LARGE {
-            replies.shrink_to_fit();
-            self.set_pending_output(replies.len());
-        }
     }
 
     /// The protocol it speaks.
@@ -730,7 +641,7 @@ impl Client {
     pub(crate) fn close(&self) {
         self.signals.fetch_or(KILLED, Ordering::Release);
         self.pushes.discard();
-        self.charge(Buffer::Pushes, 0);
+        self.charge_pushes(pushes::Len::default());
     }
 
     /// Ends its task's wait for requests, as a push does.

@@ -1,14 +1,15 @@
 //! The memory held for clients, and the limits for which a client is disconnected.
 //!
 //! Query buffers, replies, transactions and pushed messages are exempt from `maxmemory`, so they never evict keys.
-//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients. `memory-limit` disconnects only stalled ones.
+//! `maxmemory-clients` bounds their sum instead, by disconnecting the largest clients. `memory-limit` disconnects stalled ones, and
+//! those whose pushes and registrations exceed their share: unlike a request, those cannot wait for a reservation.
 
 use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use nuthatch_budget::Share;
+use nuthatch_budget::{Account as Total, RESERVED_FROM, Share};
 use parking_lot::Mutex;
 
 use super::Client;
@@ -69,7 +70,8 @@ impl Budget {
         let used = self.used.load(Relaxed);
         used > 0
             && ((1..used.saturating_sub(self.unevictable.load(Relaxed))).contains(&self.limit.load(Relaxed))
-                || used.saturating_sub(self.active.load(Relaxed)) as u64 > BUDGET.client_limit())
+                || used.saturating_sub(self.active.load(Relaxed)) as u64 > BUDGET.client_limit()
+                || BUDGET.excess_of_queues() > 0)
     }
 
     /// Forgets the result of the last scan.
@@ -82,6 +84,8 @@ impl Budget {
     #[cold]
     pub(super) fn evict(&self, clients: impl Iterator<Item = Arc<Client>>) {
         let Some(_scan) = self.scan.try_lock() else { return };
+        let clients = Vec::from_iter(clients);
+        disconnect_for_queues(&clients);
         let (mut candidates, mut used, mut unevictable) = (Vec::new(), 0, 0);
         for client in clients {
             let bytes = client.memory();
@@ -132,6 +136,35 @@ impl Budget {
     }
 }
 
+/// Disconnects the clients with the most pushes and registrations, until the others are within their share.
+fn disconnect_for_queues(clients: &[Arc<Client>]) {
+    if BUDGET.excess_of_queues() == 0 {
+        return;
+    }
+    let mut holders = Vec::new();
+    // The registrations of a disconnected client last until its task ends.
+    let mut ending = 0;
+    for client in clients.iter().filter(|client| !client.is_follower()) {
+        let account = client.account.lock();
+        let pushes = account.get(Buffer::Pushes) + account.get(Buffer::SharedPushes);
+        if client.is_killed() {
+            ending += account.registrations() + account.get(Buffer::Pushes);
+        } else {
+            holders.push((pushes + account.registrations(), account.registrations(), client));
+        }
+    }
+    holders.sort_unstable_by_key(|&(bytes, ..)| Reverse(bytes));
+    let largest = holders.first().map_or(0, |&(bytes, ..)| bytes);
+    for (bytes, registrations, client) in holders {
+        // Shared messages that a disconnected client is still sending are no reason to go on to small holders.
+        if BUDGET.excess_of_queues() <= ending as u64 || bytes < RESERVED_FROM.max(largest / 8) {
+            break;
+        }
+        client.disconnect(Limit::ProcessMemory);
+        ending += registrations;
+    }
+}
+
 /// What a client's memory is used for.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Buffer {
@@ -145,6 +178,9 @@ pub(super) enum Buffer {
     /// Output that is shared with the store: charged, and not exempt.
     Borrowed,
     Pushes,
+    /// Messages that other clients have too: charged, and exempt only once.
+    SharedPushes,
+    Watched,
     AwaitedKeys,
     Subscriptions,
     /// Requests and replies of a Memcached client, before and after their translation.
@@ -155,14 +191,22 @@ pub(super) enum Buffer {
 #[derive(Debug)]
 pub(super) struct Account {
     budget: Arc<Budget>,
-    sizes: [usize; 10],
+    sizes: [usize; Buffer::Translation as usize + 1],
     charged: usize,
     exempt: Exempt,
+    /// Its part of the accounts for pushes and registrations. A replica's queue has a share of its own.
+    shares: Option<[usize; 2]>,
 }
 
 impl Account {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, sizes: [0; 10], charged: 0, exempt: Exempt::default() }
+        Self {
+            budget,
+            sizes: [0; Buffer::Translation as usize + 1],
+            charged: 0,
+            exempt: Exempt::default(),
+            shares: Some([0; 2]),
+        }
     }
 
     pub(super) fn get(&self, buffer: Buffer) -> usize {
@@ -171,6 +215,26 @@ impl Account {
 
     pub(super) fn total(&self) -> usize {
         self.sizes.iter().sum::<usize>() - self.get(Buffer::InputSpare)
+    }
+
+    pub(super) fn borrowed(&self) -> usize {
+        self.get(Buffer::Borrowed) + self.get(Buffer::SharedPushes)
+    }
+
+    fn registrations(&self) -> usize {
+        self.get(Buffer::Watched) + self.get(Buffer::AwaitedKeys) + self.get(Buffer::Subscriptions)
+    }
+
+    pub(super) fn exclude_from_shares(&mut self) {
+        self.publish_shares([0; 2]);
+        self.shares = None;
+    }
+
+    fn publish_shares(&mut self, new: [usize; 2]) {
+        let Some(old) = self.shares.as_mut().filter(|old| **old != new) else { return };
+        BUDGET.replace(Total::Pushes, old[0] as u64, new[0] as u64);
+        BUDGET.replace(Total::Registrations, old[1] as u64, new[1] as u64);
+        *old = new;
     }
 
     pub(super) fn set<const N: usize>(&mut self, sizes: [(Buffer, usize); N]) {
@@ -182,7 +246,10 @@ impl Account {
             self.budget.used.fetch_add(charged.wrapping_sub(self.charged), Relaxed);
             self.charged = charged;
         }
-        self.exempt.resize(charged.saturating_sub(self.get(Buffer::Borrowed)) + self.get(Buffer::InputSpare));
+        self.exempt.resize(charged.saturating_sub(self.borrowed()) + self.get(Buffer::InputSpare));
+        self.publish_shares(
+            [self.get(Buffer::Pushes), self.registrations()].map(|bytes| bytes / STEP * STEP),
+        );
     }
 }
 
@@ -190,6 +257,7 @@ impl Drop for Account {
     fn drop(&mut self) {
         self.budget.used.fetch_sub(self.charged, Relaxed);
         self.budget.invalidate();
+        self.exclude_from_shares();
     }
 }
 

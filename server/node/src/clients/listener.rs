@@ -55,7 +55,7 @@ impl Candidate for LinkSubscriber<'_> {
     }
 
     fn send_alone(&self, message: &[u8]) {
-        self.client.push_array(message);
+        self.client.push_common_array(message);
     }
 }
 

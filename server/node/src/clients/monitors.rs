@@ -18,6 +18,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
 use super::Client;
+use super::message::{Message, SHARED_FROM};
 use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::redact::is_secret;
 use crate::telemetry::slowlog::abridged;
@@ -96,7 +97,13 @@ impl Monitors {
             let short = OwnedArgs::from_iter(abridged(args, |index| is_secret(args, index)));
             line(short.as_args(), occasion)
         };
-        self.clients.lock().values().for_each(|client| client.push(&line));
+        let clients = self.clients.lock();
+        if line.len() < SHARED_FROM {
+            clients.values().for_each(|client| client.push(&line));
+        } else {
+            let line = Message::share(line);
+            clients.values().for_each(|client| client.push_shared(&line));
+        }
     }
 }
 

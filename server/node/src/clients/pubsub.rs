@@ -34,6 +34,7 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use self::commit::Publication;
 pub(crate) use self::subscriptions::{Kind, Subscriptions, confirm, words};
 use super::Client;
+use super::message::{Message, SHARED_FROM};
 use crate::sys::headroom::OnShortage;
 use crate::sys::memory::Exempt;
 use crate::sys::{clock, headroom};
@@ -251,7 +252,16 @@ enum Reach<'a> {
 fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u8]]) -> usize {
     let size = 128 + words.iter().map(|word| word.len()).sum::<usize>();
     let _encoded = (size >= headroom::LARGE).then(|| Exempt::new(size));
-    let message = LazyCell::new(|| encode(reach, words, size));
+    let is_shared = size >= SHARED_FROM && (subscribers.len() > 1 || size >= headroom::LARGE);
+    let own = LazyCell::new(|| encode(reach, words, size));
+    let shared = LazyCell::new(|| {
+        // A keyspace event is sent under its slot's lock.
+        let is_event = matches!(reach, Reach::Database { .. });
+        let _ = headroom::reserve(size, if is_event { OnShortage::Overdraw } else { headroom::SHORT_WAIT });
+        Message::share(encode(reach, words, size))
+    });
+    let push =
+        |client: &Client| if is_shared { client.push_shared(&shared) } else { client.push_array(&own) };
     let copy = LazyCell::new(|| {
         let bytes = Exempt::new(size).attach_to(encode(reach, words, size));
         (inbox::subscription(kind, words[1]), bytes, clock::now())
@@ -268,7 +278,7 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
                 // Under the lock, so that the next original cannot overtake it.
                 let mut inbox = client.inbox();
                 if stamp.publisher != 0 && inbox.accept_copy(copy.0, stamp, &copy.1, copy.2) {
-                    client.push_array(&message);
+                    push(client);
                 }
                 false
             }
@@ -291,17 +301,17 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
                 && is_forwarded
             {
                 client.depend_on(publication);
-                client.push_array(&message);
+                push(client);
             } else if let Some(recipient) = client.as_candidate().filter(|_| *may_multicast) {
                 recipients.push(recipient);
             } else {
-                client.push_array(&message);
+                push(client);
             }
         }
         count += usize::from(!client.is_proxied());
     }
     if !recipients.is_empty() {
-        multicast(&mut recipients, &message);
+        multicast(&mut recipients, if is_shared { shared.bytes() } else { &own });
     }
     count
 }

@@ -5,7 +5,7 @@
 //! between two replies, so that a push never stands within a reply, and pushes keep the order they came in.
 //!
 //! The queue is a chain of chunks, so that one that grows long neither moves what it holds nor keeps twice the room; and who
-//! takes from it takes a piece at a time.
+//! takes from it takes a piece at a time. A [message](super::message) for many clients is one chunk in all their queues.
 //!
 //! A client that does not read is ended before its queue is a danger: what is queued here and what its socket has not
 //! taken are limited together, as Redis limits them (`client-output-buffer-limit`), by the class of the client. Where the
@@ -15,12 +15,18 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use nuthatch_budget::Share;
 use nuthatch_config::OutputLimit;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Attachments;
 use parking_lot::Mutex;
+
+use super::message::Message;
+use crate::sys::memory::BUDGET;
 
 /// No client may hold more than this, whatever the configuration says.
 pub(crate) const BYTES_MAX: u64 = 1 << 30;
@@ -68,66 +74,123 @@ pub(crate) fn most(limits: &[OutputLimit; 3], class: Class) -> usize {
 /// A chunk of the queue is closed when it has this length.
 const CHUNK_LEN: usize = 16 * 1024;
 
-/// So much, and the rest of a chunk, is taken at once.
+/// So much, and the rest of a chunk, is taken at once. What the socket does not take is a copy, so a small node takes less.
 const PIECE_LEN: usize = 256 * 1024;
 
-/// How much of a queue somebody takes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Take {
-    /// A piece that is worth a write.
-    Piece,
+/// How much of a queue a connection takes.
+#[derive(Debug)]
+pub(crate) enum Take<'a> {
+    /// A piece that is worth a write. Long shared messages go into the attachments, if there are any.
+    Piece(Option<&'a mut Attachments>),
     /// Everything.
     All,
+}
+
+#[derive(Debug)]
+enum Chunk {
+    Own(Vec<u8>),
+    /// With the first byte that it has in this client's protocol.
+    Shared(Arc<Message>, u8),
+}
+
+/// The length of a queue.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Len {
+    pub(crate) own: usize,
+    pub(crate) shared: usize,
 }
 
 /// Bytes in the order in which they came.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
-    closed: VecDeque<Vec<u8>>,
+    closed: VecDeque<Chunk>,
     open: Vec<u8>,
-    len: usize,
+    len: Len,
 }
+
+/// The part of a shared message that counts as each client's own: its place in a queue that may be half empty.
+const PLACE: usize = 2 * size_of::<Chunk>();
 
 impl Chain {
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.len.own + self.len.shared
     }
 
-    pub(crate) fn into_chunks(self) -> impl Iterator<Item = Vec<u8>> {
-        self.closed.into_iter().chain([self.open]).filter(|chunk| !chunk.is_empty())
+    pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = Vec<u8>> {
+        std::iter::from_fn(move || {
+            let mut chunk = Vec::new();
+            self.take_chunk(&mut chunk, None).map(|_| chunk)
+        })
     }
 
     pub(crate) fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let before = self.open.len();
         write(&mut self.open);
-        self.len += self.open.len() - before;
+        self.len.own += self.open.len() - before;
         if self.open.len() >= CHUNK_LEN {
-            let mut chunk = mem::take(&mut self.open);
-            // A chunk that has just been doubled for its last message is half empty.
-            chunk.shrink_to_fit();
-            self.closed.push_back(chunk);
+            self.close();
         }
     }
 
-    /// Moves bytes to the end of `out`; whether any are left.
-    fn take(&mut self, out: &mut Vec<u8>, take: Take) -> bool {
-        let begin = out.len();
-        while take == Take::All || out.len() - begin < PIECE_LEN {
-            let mut chunk = self.closed.pop_front().unwrap_or_else(|| mem::take(&mut self.open));
-            if chunk.is_empty() {
-                break;
+    pub(super) fn append_shared(&mut self, message: &Arc<Message>, first: u8) {
+        if !self.open.is_empty() {
+            self.close();
+        }
+        self.len.own += PLACE;
+        self.len.shared += message.bytes().len().saturating_sub(PLACE);
+        self.closed.push_back(Chunk::Shared(Arc::clone(message), first));
+    }
+
+    fn close(&mut self) {
+        let mut chunk = mem::take(&mut self.open);
+        // A chunk that has just been doubled for its last message is half empty.
+        chunk.shrink_to_fit();
+        self.closed.push_back(Chunk::Own(chunk));
+    }
+
+    /// Moves bytes to the end of `out`.
+    fn take(&mut self, out: &mut Vec<u8>, take: Take<'_>) {
+        let (most, mut attachments) = match take {
+            Take::Piece(attachments) => (BUDGET.share(Share::Socket).min(PIECE_LEN), attachments),
+            Take::All => (usize::MAX, None),
+        };
+        let mut taken = 0;
+        while taken < most
+            && let Some(len) = self.take_chunk(out, attachments.as_deref_mut())
+        {
+            taken += len;
+        }
+        if self.closed.is_empty() {
+            self.closed.shrink_to(4);
+        }
+    }
+
+    /// Returns its length.
+    fn take_chunk(&mut self, out: &mut Vec<u8>, attachments: Option<&mut Attachments>) -> Option<usize> {
+        match self.closed.pop_front().unwrap_or_else(|| Chunk::Own(mem::take(&mut self.open))) {
+            Chunk::Own(chunk) if chunk.is_empty() => None,
+            Chunk::Own(mut chunk) => {
+                let len = chunk.len();
+                self.len.own -= len;
+                if len > out.capacity() {
+                    // A large message is not held twice.
+                    chunk.reserve_exact(out.len());
+                    chunk.splice(..0, out.iter().copied());
+                    *out = chunk;
+                } else {
+                    out.extend_from_slice(&chunk);
+                }
+                Some(len)
             }
-            self.len -= chunk.len();
-            if chunk.len() > out.capacity() {
-                // A large message is not held twice.
-                chunk.reserve_exact(out.len());
-                chunk.splice(..0, out.iter().copied());
-                *out = chunk;
-            } else {
-                out.extend_from_slice(&chunk);
+            Chunk::Shared(message, first) => {
+                let (begin, len) = (out.len(), message.bytes().len());
+                self.len.own -= PLACE;
+                self.len.shared -= len.saturating_sub(PLACE);
+                message.append_to(out, attachments);
+                out[begin] = first;
+                Some(len)
             }
         }
-        self.len > 0
     }
 }
 
@@ -140,19 +203,16 @@ pub(crate) struct Pushes {
 }
 
 impl Pushes {
-    /// Appends what `write` writes; the bytes that `write` is given are those of its chunk. Whatever `write` reads of the
-    /// client is read under the queue's lock, under which `resized` also gets the new length.
-    pub(crate) fn append(&self, write: impl FnOnce(&mut Vec<u8>), resized: impl FnOnce(usize)) {
+    /// Whatever `change` reads of the client is read under the queue's lock, under which `resized` also gets the new length.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Chain), resized: impl FnOnce(Len)) {
         let mut queue = self.queue.lock();
-        queue.append(write);
+        change(&mut queue);
         resized(queue.len);
     }
 
-    /// Moves bytes to the end of `out`; `resized` gets the new length under the queue's lock.
-    pub(crate) fn take(&self, out: &mut Vec<u8>, take: Take, resized: impl FnOnce(usize)) {
-        let mut queue = self.queue.lock();
-        queue.take(out, take);
-        resized(queue.len);
+    /// Moves bytes to the end of `out`.
+    pub(super) fn take(&self, out: &mut Vec<u8>, take: Take<'_>, resized: impl FnOnce(Len)) {
+        self.change(|queue| queue.take(out, take), resized);
     }
 
     /// Gives the memory back: nobody will read it.
@@ -191,29 +251,31 @@ mod tests {
     #[test]
     fn what_was_queued_is_taken_whole_and_in_order() {
         let pushes = Pushes::default();
-        pushes.append(|out| out.extend_from_slice(b"one"), drop);
-        pushes.append(|out| out.extend_from_slice(b"two"), drop);
+        pushes.change(|queue| queue.append(|out| out.extend_from_slice(b"one")), drop);
+        pushes.change(|queue| queue.append(|out| out.extend_from_slice(b"two")), drop);
         let mut out = b"reply".to_vec();
         pushes.take(&mut out, Take::All, drop);
-        assert_eq!((out.as_slice(), pushes.queue.lock().len), (&b"replyonetwo"[..], 0));
+        assert_eq!((out.as_slice(), pushes.queue.lock().len()), (&b"replyonetwo"[..], 0));
     }
 
     #[test]
     fn a_long_queue_is_taken_piece_by_piece_and_settled_at_its_end() {
         let pushes = Pushes::default();
         let message = |number: u32| number.to_be_bytes().repeat(700);
-        (0..1000).for_each(|number| pushes.append(|out| out.extend_from_slice(&message(number)), drop));
+        (0..1000).for_each(|number| {
+            pushes.change(|queue| queue.append(|out| out.extend_from_slice(&message(number))), drop)
+        });
         let all: Vec<u8> = (0..1000).flat_map(message).collect();
-        assert_eq!(pushes.queue.lock().len, all.len());
+        assert_eq!(pushes.queue.lock().len(), all.len());
         let (mut taken, mut settled, mut pieces) = (Vec::new(), false, 0);
         while !settled {
             let mut piece = Vec::new();
-            pushes.take(&mut piece, Take::Piece, |left| settled = left == 0);
+            pushes.take(&mut piece, Take::Piece(None), |left| settled = left.own == 0);
             assert!(piece.len() < PIECE_LEN + 2 * CHUNK_LEN);
             taken.extend(piece);
             pieces += 1;
         }
-        assert_eq!((pieces, taken == all, pushes.queue.lock().len), (11, true, 0));
+        assert_eq!((pieces, taken == all, pushes.queue.lock().len()), (11, true, 0));
     }
 
     #[test]
@@ -222,8 +284,9 @@ mod tests {
         for _ in 0..100 {
             chain.append(|out| out.extend_from_slice(&[0; 10_000]));
         }
-        let room: usize = chain.closed.iter().chain([&chain.open]).map(Vec::capacity).sum();
-        assert!(room < chain.len + chain.len / 3, "{room} for {}", chain.len);
+        let capacity = |chunk: &Chunk| if let Chunk::Own(bytes) = chunk { bytes.capacity() } else { 0 };
+        let room = chain.closed.iter().map(capacity).sum::<usize>() + chain.open.capacity();
+        assert!(room < chain.len() + chain.len() / 3, "{room} for {}", chain.len());
     }
 
     #[test]

@@ -151,10 +151,6 @@ impl Client {
         let has_output = account.get(Buffer::Output) > 0;
         let has_pushes = account.get(Buffer::Pushes) > 0;
         drop(account);
-        // Publishers cannot wait for it.
-        if has_pushes && BUDGET.is_excessive(BUDGET.share(Share::SmallRequests)) {
-            return true;
-        }
         let waits_for_memory =
             self.reserved.request.lock().as_ref().is_some_and(|request| request.is_waiting);
         let waits_for_node = !has_output && (has_pushes || self.waits.load(Ordering::Acquire));

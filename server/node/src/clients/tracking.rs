@@ -109,7 +109,7 @@ impl Tracking {
     /// Applies `tracking-table-max-keys`.
     pub(crate) fn set_max_keys(&self, keys: usize) {
         self.table.set_max_keys(keys);
-        self.evict(&self.registry.read(), None);
+        self.evict(&self.registry.read(), self.table.bytes_max(), None);
     }
 
     /// Registers keys that the client is about to read.
@@ -117,13 +117,14 @@ impl Tracking {
         let registry = self.registry.read();
         for key in keys {
             let slot = Slot::of_key(key);
+            let bytes_max = self.table.bytes_max();
             self.table.insert(slot, key, client, |client| registry.trackers.contains_key(&client));
-            self.evict(&registry, Some((slot, key)));
+            self.evict(&registry, bytes_max, Some((slot, key)));
         }
     }
 
-    fn evict(&self, registry: &Registry, newest: Option<(Slot, &[u8])>) {
-        while let Some(entry) = self.table.evict(newest) {
+    fn evict(&self, registry: &Registry, bytes_max: usize, newest: Option<(Slot, &[u8])>) {
+        while let Some(entry) = self.table.evict(bytes_max, newest) {
             registry.invalidate(&entry);
         }
     }

@@ -365,7 +365,7 @@ impl<'a> Connection<'a> {
         // What a suspended script has published follows its reply.
         let is_suspended = || self.session.wait.has_deferral(Deferral::holds_pushes);
         if self.session.client.is_pushed() && !is_suspended() {
-            self.session.client.take_pushes(replies);
+            self.session.client.attach_pushes(replies, &mut engine.attachments);
             if !engine.settings.notice_classes.is_empty() && !self.session.client.is_follower() {
                 // The client's next write may depend on the one that a keyspace notification tells of.
                 self.thread.node.effects.log_all_writes();

@@ -294,7 +294,7 @@ impl Driver<'_, '_> {
         if with_all_pushes {
             self.session.client.take_all_pushes(&mut self.replies.ready);
         } else if self.session.client.is_pushed() {
-            self.session.client.take_pushes(&mut self.replies.ready);
+            self.session.client.attach_pushes(&mut self.replies.ready, &mut self.replies.attached);
         }
         self.session.client.report_forwarded(self.session.db, self.session.last_command);
         self.replies.send(self.socket, self.session)?;

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::stamped::Stamped;
 use crate::clients::Client;
+use crate::clients::message::Message;
 use crate::clients::users::Login;
 use crate::cluster::shard::Replication;
 
@@ -26,6 +27,9 @@ pub(crate) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOC
 /// What a client is told, before its connection is closed, whose wait ended because the data is another server's from now on.
 pub(crate) const DEMOTED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+
+/// How much of its reply a waiting client has for itself. Every error is shorter.
+pub(crate) const REPLY_HEAD: usize = 2048;
 
 /// A wait that has begun.
 #[derive(Debug)]
@@ -94,6 +98,8 @@ pub(crate) struct Letterbox {
     /// The waiting request, to check again if its user changes.
     request: OnceLock<(Login, usize, &'static CommandSpec, OwnedArgs)>,
     outcome: Mutex<Option<(Outcome, Option<Stake>)>>,
+    /// A long reply, of which the outcome has only the beginning. Readers of one stream get the same.
+    long_reply: OnceLock<Arc<Message>>,
 }
 
 impl Letterbox {
@@ -113,11 +119,16 @@ impl Letterbox {
             stamp: stamped.active().map(|attempt| (attempt.recorder.started().attempt, attempt.epoch_number)),
             request: OnceLock::new(),
             outcome: Mutex::new(None),
+            long_reply: OnceLock::new(),
         }
     }
 
     pub(crate) fn set_request(&self, login: &Login, db: usize, spec: &'static CommandSpec, args: Args<'_>) {
         self.request.get_or_init(|| (login.clone(), db, spec, args.into()));
+    }
+
+    pub(crate) fn long_reply(&self) -> Option<&Arc<Message>> {
+        self.long_reply.get()
     }
 
     /// The outcome, once, and what it rests on: that may be over when the connection gets to look.
@@ -127,7 +138,13 @@ impl Letterbox {
 }
 
 impl Mailbox for Letterbox {
-    fn deliver(&self, outcome: Outcome) {
+    fn deliver(&self, mut outcome: Outcome) {
+        if let Outcome::Reply(reply) = &mut outcome
+            && reply.len() > REPLY_HEAD
+        {
+            let whole = std::mem::replace(reply, reply[..REPLY_HEAD].to_vec());
+            self.long_reply.get_or_init(|| Message::share(whole));
+        }
         let stake = self.replication.as_ref().and_then(|replication| replication.reign.stake(self.insync));
         let earlier = self.outcome.lock().replace((outcome, stake));
         debug_assert!(earlier.is_none(), "exactly one party ends a blocked client's wait");

@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use nuthatch_budget::{Admission, Share};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
 
-use crate::sys::memory::Exempt;
+use crate::sys::memory::{BUDGET, Exempt};
 
 /// The most memory that it takes, however many keys are allowed.
 const BYTES_MAX: usize = 256 << 20;
@@ -97,10 +98,17 @@ impl Table {
         }
     }
 
+    /// How large it may be after the next read. Reads do not wait for memory, so it does not grow while that is short.
+    pub(super) fn bytes_max(&self) -> usize {
+        let most = BYTES_MAX.min(BUDGET.share(Share::Tracking));
+        let is_short = BUDGET.admit(true) != Admission::Run;
+        if is_short { most.min(self.bytes.load(Relaxed).max(EXEMPT_STEP)) } else { most }
+    }
+
     /// Removes some key if the table is too large. The newest goes last.
-    pub(super) fn evict(&self, newest: Option<(Slot, &[u8])>) -> Option<Entry> {
+    pub(super) fn evict(&self, bytes_max: usize, newest: Option<(Slot, &[u8])>) -> Option<Entry> {
         let max_keys = self.max_keys.load(Relaxed);
-        if (max_keys == 0 || self.keys.load(Relaxed) <= max_keys) && self.bytes.load(Relaxed) <= BYTES_MAX {
+        if (max_keys == 0 || self.keys.load(Relaxed) <= max_keys) && self.bytes.load(Relaxed) <= bytes_max {
             return None;
         }
         let (slots, start) = (self.slots.get()?, self.cursor.load(Relaxed) + 1);

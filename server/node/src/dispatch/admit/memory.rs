@@ -1,12 +1,11 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
-use nuthatch_budget::{Load, Share};
+use nuthatch_budget::{Admission, Load};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand,
 };
 use nuthatch_proto::resp::Args;
 
-use crate::clients::pubsub::Kind;
 use crate::clients::registration_cost;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
@@ -26,6 +25,10 @@ const PER_ELEMENT: usize = 32;
 
 /// From so many keys or channels on, their registrations are reserved.
 const MANY_NAMES: usize = 512;
+
+fn publishes(spec: &CommandSpec) -> bool {
+    matches!(spec.handler, Handler::Node(NodeCommand::Publish | NodeCommand::SPublish))
+}
 
 /// Whether the node keeps an entry for each key or channel of the command.
 fn registers(spec: &CommandSpec) -> bool {
@@ -72,17 +75,11 @@ fn needed_to_begin(node: &Node, session: &Session, Command { spec, args, .. }: C
             stores.map(|(_, args)| args.bytes() + PER_ELEMENT * args.len()).sum::<usize>()
                 * (1 + logged_copies(node))
         }
-        (Handler::Node(NodeCommand::Publish), None) => message_copies(node, Kind::Channel, args),
-        (Handler::Node(NodeCommand::SPublish), None) => message_copies(node, Kind::ShardChannel, args),
+        // The message that the subscribers share, and its copy for other nodes.
+        (_, None) if publishes(spec) => 2 * args.bytes(),
         (_, None) if session.proxy.is_none() => memory_needed(node, spec, args),
         (_, Some(_) | None) => args.bytes(),
     }
-}
-
-/// Subscribers beyond the share of one request get their copies only if the memory is free.
-fn message_copies(node: &Node, kind: Kind, args: Args<'_>) -> usize {
-    let all = args.bytes() * (2 + node.pubsub.subscribers(kind, args.at(1)));
-    all.min(BUDGET.share(Share::Request)).min(headroom::available_in_system()).max(args.bytes())
 }
 
 /// Takes that memory. `Ok(false)` if the request must wait for it.
@@ -128,6 +125,10 @@ pub(in crate::dispatch) fn must_wait(
     if BUDGET.has_load(Load::Overfull) && may_force_reply(spec, args) && !session.client.has_reservation() {
         return true;
     }
+    let may_push = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE).union(Flags::DENYOOM));
+    if may_push && BUDGET.has_many_pushes() && !headroom::request(|memory| memory.has_waited()) {
+        return true;
+    }
     if flags.contains(Flags::DENYOOM) {
         // The backlog is about to shrink.
         if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !has_waited_enough() {
@@ -140,6 +141,9 @@ pub(in crate::dispatch) fn must_wait(
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
         return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
+    }
+    if !matches!(spec.handler, Handler::Data(_)) && (publishes(spec) || registers(spec)) {
+        return BUDGET.admit(true) == Admission::Wait && !has_waited_enough();
     }
     flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
 }

@@ -18,7 +18,7 @@ use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::Outcome;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::resp::{Attachments, ReplyWriter};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -27,7 +27,7 @@ use super::{Closed, Connection};
 use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::{Deferred, Turn, account};
 use crate::net::socket::OnEof;
-use crate::state::blocked::{Blocked, DEMOTED, Resumption, UNBLOCKED};
+use crate::state::blocked::{Blocked, DEMOTED, REPLY_HEAD, Resumption, UNBLOCKED};
 use crate::state::session::wait::Progress;
 use crate::sys::clock;
 
@@ -102,6 +102,15 @@ impl Connection<'_> {
             let stake = stake.or(before).or_else(|| self.stake());
             let held = Held::alone(&self.thread.node.effects, stake, deed, &replies);
             self.hold_apart(held, &mut replies).await?;
+        }
+        // A failed commit has replaced the reply with an error.
+        if let Some(whole) =
+            blocked.letterbox.long_reply().filter(|whole| replies == whole.bytes()[..REPLY_HEAD])
+        {
+            let mut attachments = Attachments::default();
+            replies.clear();
+            whole.append_to(&mut replies, Some(&mut attachments));
+            self.socket.send_with(&mut replies, attachments)?;
         }
         self.send_apart(&mut replies).await?;
         self.note_written();

@@ -120,7 +120,7 @@ impl Entry {
                 None => client.protocol() == Protocol::Resp3,
             };
             if is_expected {
-                client.push_array(value);
+                client.push_common_array(value);
             }
         }
     }
@@ -231,7 +231,7 @@ impl Host for Entry {
             Event::MessagesBegin(epoch) => client.inbox().attach(epoch.0),
             Event::MessagesComplete(epoch) => client.inbox().complete(epoch.0),
             Event::MessagesEnd => {
-                if !client.inbox().detach(clock::now(), |message| client.push_array(message))
+                if !client.inbox().detach(clock::now(), |message| client.push_common_array(message))
                     && !client.is_killed()
                 {
                     // Only this tells the subscriber that it has missed a message.

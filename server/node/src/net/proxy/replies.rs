@@ -1,6 +1,7 @@
 //! Puts the replies of the owners between those that this node has written, in the order of the requests.
 
 use nuthatch_cluster::forwarding::entry::is_uncertain;
+use nuthatch_proto::resp::Attachments;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::Driver;
@@ -26,6 +27,8 @@ pub(super) struct Replies {
     passed: usize,
     /// Those that are ready for the socket.
     pub(super) ready: Vec<u8>,
+    /// The long messages among them.
+    pub(super) attached: Attachments,
     /// After so many bytes of them, the connection closes (`proxy-uncertain close`).
     close_at: Option<usize>,
     /// While present, it takes the reply in place of the client.
@@ -73,8 +76,13 @@ impl Replies {
             self.ready.truncate(len);
             return socket.send(&mut self.ready).and(Err(Closed));
         }
+        let sent = if self.attached.is_empty() {
+            socket.send(&mut self.ready)
+        } else {
+            socket.send_with(&mut self.ready, std::mem::take(&mut self.attached))
+        };
         // One server runs a short pipeline before it can notice that the client has left.
-        if socket.send(&mut self.ready).is_err() && socket.input.len() > READ_LEN {
+        if sent.is_err() && socket.input.len() > READ_LEN {
             return Err(Closed);
         }
         self.ready.shrink_to(CAPACITY_KEPT);

@@ -30,6 +30,7 @@ impl Multi {
             queued: self.queue.as_ref().map(|queue| queue.len()),
             bytes: self.queued_bytes() + self.watched_bytes(),
             watched: self.watching.as_ref().map_or(0, |watching| watching.len()),
+            watched_bytes: self.watched_bytes(),
             touched: self.watching.as_ref().map(|watching| watching.flag()),
         });
     }
