@@ -192,7 +192,7 @@ impl<P: Process> Budget<P> {
         state.1 = next;
         self.publish(limits, &next);
         drop(state);
-        self.plan.uncommitted.set(next.expected(limits, &usage, report).saturating_sub(committed));
+        self.plan.uncommitted.set(next.expected(&usage, report).saturating_sub(committed));
         self.may_evict_once
             .store(next.process == ProcessState::Evicting || next.process.is_stalled(), Relaxed);
         self.review_reservations(report.now);

@@ -223,23 +223,23 @@ impl Controller {
             || waited > 6 * REFUSAL_TIMEOUT
     }
 
-    fn movable(&self, limits: Limits, report: &Report) -> u64 {
-        if limits.may_compact { report.sparse.saturating_sub(self.stuck) } else { 0 }
+    fn movable(&self, report: &Report) -> u64 {
+        report.sparse.saturating_sub(self.stuck)
     }
 
     /// What is resident once all allocations have been written.
-    pub(crate) fn expected(&self, limits: Limits, usage: &Usage, report: &Report) -> u64 {
-        usage.allocated + self.overhead + report.idle + self.movable(limits, report)
+    pub(crate) fn expected(&self, usage: &Usage, report: &Report) -> u64 {
+        usage.allocated + self.overhead + report.idle + self.movable(report)
     }
 
     pub(crate) fn next(mut self, limits: Limits, usage: &Usage, report: &Report, event: Event) -> Self {
         use ProcessState::{Compacting, Evicting, Exhausted, Releasing, Steady, Tight};
         let marks = limits.marks(usage.demand);
-        let movable = self.movable(limits, report);
+        let movable = self.movable(report);
         // Blocks that are not written yet hide as much overhead.
         let overhead =
             usage.resident.saturating_sub(usage.allocated + report.idle + movable).max(report.code);
-        let footprint = usage.resident.max(self.expected(limits, usage, report));
+        let footprint = usage.resident.max(self.expected(usage, report));
         if footprint <= marks.target || usage.demand > 0 || !usage.can_evict {
             self.known_code = report.code;
         }
@@ -270,7 +270,11 @@ impl Controller {
                 if event == Event::Released {
                     self.follow_overhead(overhead, usage.data_limit.saturating_sub(usage.data), error);
                 }
-                if movable > limits.allowed_holes() { Compacting } else { Steady }
+                if limits.compacts_routinely && movable > limits.allowed_holes() {
+                    Compacting
+                } else {
+                    Steady
+                }
             }
             // Holes are returned as they form if anything waits for them.
             (Evicting, _)
@@ -282,9 +286,8 @@ impl Controller {
             // Only now is the measurement free of pages that are about to be returned.
             (Releasing, Event::Released) => {
                 self.follow_overhead(overhead, 0, error);
-                // Without compaction, only further eviction empties a sparse slab.
-                let is_eviction_useful = (!limits.may_compact && report.sparse > noise)
-                    || self.evicted_at.is_none_or(|then| then.abs_diff(usage.resident) > noise);
+                let is_eviction_useful =
+                    self.evicted_at.is_none_or(|then| then.abs_diff(usage.resident) > noise);
                 if movable >= noise {
                     Compacting
                 } else if must_evict {

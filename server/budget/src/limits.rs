@@ -120,12 +120,14 @@ pub struct Limits {
     /// What the container is charged beside this process's own pages.
     pub external: u64,
     pub threads: u64,
-    /// False with an explicit `activedefrag no`.
-    pub may_compact: bool,
+    /// False with an explicit `activedefrag no`. The node then compacts only when it is above its target.
+    pub compacts_routinely: bool,
     /// False with an explicit `repl-backlog-size`.
     pub has_default_backlog: bool,
     /// Whether any policy evicts.
     pub evicts: bool,
+    /// About how much of the data the policies may evict. [`UNLIMITED`] if that is any key.
+    pub evictable: u64,
 }
 
 impl Limits {
@@ -135,9 +137,10 @@ impl Limits {
         container: UNLIMITED,
         external: 0,
         threads: 1,
-        may_compact: true,
+        compacts_routinely: true,
         has_default_backlog: true,
         evicts: true,
+        evictable: UNLIMITED,
     };
 
     pub fn lowest(self) -> u64 {
@@ -145,10 +148,11 @@ impl Limits {
     }
 
     /// What is always kept free. A node that cannot evict for its buffers needs their share in advance, unless `maxmemory`
-    /// says how much it may hold.
+    /// says how much it may hold. Keys that it can evict may borrow that memory; half of them count, as their size is an estimate.
     pub(crate) fn reserve(self) -> u64 {
-        let is_needed = self.process != UNLIMITED && self.maxmemory == UNLIMITED && !self.evicts;
-        if is_needed { Share::Clients.of(self.process) } else { 0 }
+        let is_needed = self.process != UNLIMITED && self.maxmemory == UNLIMITED;
+        let lent = if self.evicts { self.evictable / 2 } else { 0 };
+        if is_needed { Share::Clients.of(self.process).saturating_sub(lent) } else { 0 }
     }
 
     pub fn allowed_holes(self) -> u64 {

@@ -471,13 +471,31 @@ fn a_store_refuses_writes_at_its_limit_and_recovers_after_deletions() {
 
 #[test]
 fn maxmemory_alone_keeps_holes_small_unless_that_is_turned_off() {
-    for may_compact in [true, false] {
+    for compacts_routinely in [true, false] {
         let model = Model::with_limit(UNLIMITED, true);
-        model.configure(Limits { maxmemory: 640 * MIB, may_compact, ..Limits::NONE });
+        model.configure(Limits { maxmemory: 640 * MIB, compacts_routinely, ..Limits::NONE });
         model.process.sparse.set(11 * MIB);
         model.settle();
-        assert_eq!(model.process.sparse.get() == 0, may_compact);
+        assert_eq!(model.process.sparse.get() == 0, compacts_routinely);
     }
+}
+
+#[test]
+fn a_cache_compacts_before_it_evicts_for_holes_even_if_routine_compaction_is_off() {
+    let model = Model::full(160 * MIB, true);
+    let full = model.data();
+    model.configure(Limits { compacts_routinely: false, ..model.limits() });
+    model.process.workload.set(Workload::ShiftingSizes);
+    model.fill();
+    model.settle();
+    assert!(model.data() > full - 4 * MIB, "{model:?}");
+}
+
+#[test]
+fn the_reserve_grows_as_keys_that_cannot_be_evicted_fill_a_cache() {
+    let model = Model::with_limit(160 * MIB, true);
+    let reserve = |evictable| Limits { evictable: evictable * MIB, ..model.limits() }.reserve() / MIB;
+    assert_eq!([100, 40, 20, 0].map(reserve), [0, 0, 10, 20]);
 }
 
 #[test]

@@ -4,8 +4,10 @@
 //! pauses between them.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use nuthatch_budget::LARGE;
@@ -233,6 +235,16 @@ impl Scheduler {
     }
 }
 
+/// Where the key of a block in a slab can be read without a race.
+const OWN_MEMORY: &str = "/proc/self/mem";
+
+fn warn_of_slow_walk(error: &io::Error) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!(%error, "Cannot read {OWN_MEMORY}, so compaction walks all keys and takes more CPU time");
+    });
+}
+
 impl Cycle {
     fn begin(engine: &Engine, purges: u64, now: Instant) -> Self {
         // A block that leaves mimalloc takes its memory twice for a while.
@@ -245,7 +257,7 @@ impl Cycle {
             walk: Walk::Slabs,
             drain: Drain::default(),
             slab: None,
-            memory: File::open("/proc/self/mem").ok(),
+            memory: File::open(OWN_MEMORY).inspect_err(warn_of_slow_walk).ok(),
             drained: 0,
             purges,
             fragmentation,
@@ -279,7 +291,9 @@ impl Cycle {
         }
         let Some(slab) = &mut self.slab else { return false };
         let copy = |address, bytes: &mut [u8]| {
-            self.memory.as_ref().is_some_and(|memory| memory.read_exact_at(bytes, address as u64).is_ok())
+            self.memory.as_ref().is_some_and(|memory| {
+                memory.read_exact_at(bytes, address as u64).inspect_err(warn_of_slow_walk).is_ok()
+            })
         };
         if !self.compaction.move_entries(engine, slab, copy) {
             self.slab = None;

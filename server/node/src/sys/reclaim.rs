@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use nuthatch_budget::{Event, Limits, ProcessState, Report, UNLIMITED};
+use nuthatch_budget::{Event, Limits, ProcessState, Report, Share, UNLIMITED};
 use nuthatch_config::internal::{CgroupUsage, MemoryLimit};
 use nuthatch_config::{Config, MemoryRules, Settings, SystemMemory};
-use nuthatch_engine::Engine;
 use nuthatch_engine::internal::Compressor;
+use nuthatch_engine::{Among, Engine, Rng};
 use parking_lot::Mutex;
 
 use super::defrag::{self, Pace, Scheduler};
@@ -57,17 +57,18 @@ impl Options {
         }
     }
 
-    /// `external` is as in [`Limits`].
-    fn apply(&self, external: u64) {
+    /// The last measurements are as in [`Limits`].
+    fn apply(&self, Limits { external, evictable, .. }: Limits) {
         let process = self.rules.process();
         let limits = Limits {
             maxmemory: if self.settings.maxmemory == 0 { UNLIMITED } else { self.settings.maxmemory },
             process: process.limit.bytes(self.system).unwrap_or(UNLIMITED),
-            may_compact: process.defrag != Some(false),
+            compacts_routinely: process.defrag != Some(false),
             has_default_backlog: process.has_default_backlog,
             evicts: self.settings.service.evicts,
             container: MemoryLimit::Auto.bytes(self.system).unwrap_or(UNLIMITED),
             external,
+            evictable,
             threads: self.settings.io_threads as u64,
         };
         BUDGET.configure(limits);
@@ -106,7 +107,7 @@ impl Control {
     pub(crate) fn configure(&self, config: &Config) {
         let new = Options::of(config);
         let mut options = self.options.lock();
-        new.apply(BUDGET.limits().external);
+        new.apply(BUDGET.limits());
         *options = new;
     }
 
@@ -148,6 +149,7 @@ pub(super) struct Reclaimer {
     holes_formed: Option<Instant>,
     /// The free bytes that the running release has yet to return.
     unreleased: Option<u64>,
+    rng: Rng,
 }
 
 impl Reclaimer {
@@ -166,6 +168,7 @@ impl Reclaimer {
             sparse_before: 0,
             holes_formed: None,
             unreleased: None,
+            rng: Rng::new(1),
         }
     }
 
@@ -177,7 +180,7 @@ impl Reclaimer {
         let began = clock::monotonic();
         let is_due = is_period_over && self.end_period();
         // A limit that is in force may be lowered, and must be followed at once.
-        self.follow_container(is_due || (is_period_over && BUDGET.process_limit().is_some()));
+        self.follow_limits(engine, is_due || (is_period_over && BUDGET.process_limit().is_some()));
         let options = self.control.options.lock().clone();
         let limits = BUDGET.limits();
         // A request that waits for compaction may hold the slot at which compression stands.
@@ -289,14 +292,17 @@ impl Reclaimer {
         left == 0
     }
 
-    /// Reads what else the container holds, and if `with_limit` also its limit.
-    fn follow_container(&mut self, with_limit: bool) {
+    /// Measures what can be evicted and what else the container holds, and if `with_limit` also its limit.
+    fn follow_limits(&mut self, engine: &Engine, with_limit: bool) {
         let limits = BUDGET.limits();
         let is_shared = limits.process.max(limits.container) != UNLIMITED;
         if !with_limit && (!is_shared || self.cgroup_read.elapsed() < BUSY_POLL / 2) {
             return;
         }
         self.cgroup_read = clock::monotonic();
+        // It locks slots, whose holder may be changing the options.
+        let rules = Arc::clone(&self.control.options.lock().rules);
+        let evictable = self.evictable(engine, &rules, limits);
         let mut options = self.control.options.lock();
         if with_limit {
             let before = std::mem::replace(&mut options.system, SystemMemory::read());
@@ -310,7 +316,20 @@ impl Reclaimer {
             let usage = CgroupUsage::read(directory);
             usage.other.saturating_add(usage.anonymous.saturating_sub(before.max(own())))
         });
-        options.apply(external);
+        options.apply(Limits { external, evictable, ..limits });
+    }
+
+    /// It matters only for the reserve of a node that is nearly full.
+    fn evictable(&mut self, engine: &Engine, rules: &MemoryRules, limits: Limits) -> u64 {
+        let is_far_from_full = BUDGET.data() < Share::Request.of(limits.process);
+        if is_far_from_full || limits.maxmemory != UNLIMITED || !limits.evicts {
+            return UNLIMITED;
+        }
+        if !rules.databases.is_empty() {
+            return memory::borrowers(rules, engine).map(|(_, bytes)| bytes).sum();
+        }
+        let is_volatile = rules.policy(None).is_some_and(|policy| policy.among == Among::Expiring);
+        if is_volatile { engine.expiring_bytes(&mut self.rng) } else { UNLIMITED }
     }
 
     /// Returns whether the period's work is due.
