@@ -12,6 +12,7 @@ mod model;
 mod one_server;
 mod plan;
 mod replicas;
+mod requests;
 mod run;
 mod standby;
 mod steps;

@@ -25,6 +25,7 @@ mod disaster;
 mod durability;
 mod endpoints;
 mod failover;
+mod floods;
 mod following_redis;
 mod forming;
 #[cfg(target_os = "linux")]
@@ -53,6 +54,7 @@ mod preset;
 mod proxy;
 mod replica_order;
 mod replica_reads;
+mod request_memory;
 mod restarts;
 mod scripts;
 mod search;

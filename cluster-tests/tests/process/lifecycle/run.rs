@@ -121,6 +121,7 @@ impl Run {
         }
         if is_current && !self.deployment.has(Feature::Mixed) {
             super::replicas::check_order(&self.deployment, self.steps_taken());
+            super::requests::check_long_replies(&self.deployment);
         }
         load.clean_up(&self.deployment);
         self.note(format!("{:.1?}", begun.elapsed()));
