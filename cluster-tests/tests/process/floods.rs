@@ -48,6 +48,7 @@ floods! {
         repeat(server, 1_000, |_| "FT.AGGREGATE index * LOAD * WITHCURSOR COUNT 1".to_owned())
     },
     scripts: |server| repeat(server, 1_000, |number| format!("EVAL return'{number}{}' 0", "s".repeat(100_000))),
+    loaded_scripts: |server| repeat(server, 1_000, |number| format!("SCRIPT LOAD return'{number}{}'", "s".repeat(100_000))),
     query_texts: |server| {
         create_index(server);
         let tags = Vec::from_iter((0..60_000).map(|tag| tag.to_string())).join("|");

@@ -50,6 +50,12 @@ pub enum Share {
     Queues,
     /// The keys that tracking clients have read.
     Tracking,
+    /// The open cursors of queries.
+    Cursors,
+    /// The cached EVAL texts, and again the scripts that were loaded.
+    Scripts,
+    /// Each of the logs of commands and denials.
+    Log,
     /// The reservations that are admitted beside one of any size.
     SmallRequests,
     /// The buffers without a reservation for which keys are evicted.
@@ -88,12 +94,12 @@ impl Share {
             / match self {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request => 3,
-                Self::Own | Self::Queues => 4,
-                Self::Clients | Self::DelayedHistory => 8,
+                Self::Own | Self::Queues | Self::Cursors => 4,
+                Self::Clients | Self::DelayedHistory | Self::Scripts => 8,
                 Self::Read => 10,
                 Self::Tracking => 16,
                 Self::Lag => 20,
-                Self::SmallRequests | Self::BesideSlots => 32,
+                Self::SmallRequests | Self::BesideSlots | Self::Log => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
                 Self::History => 128,

@@ -51,6 +51,7 @@ pub struct Scripts {
 struct Cache {
     pinned: HashMap<Digest, Arc<Source>>,
     evictable: HashMap<Digest, Arc<Source>>,
+    pinned_bytes: usize,
     evictable_bytes: usize,
     evicted: u64,
     flushed: u64,
@@ -63,14 +64,20 @@ impl Cache {
 
     fn insert_evictable(&mut self, source: &Arc<Source>) {
         self.evictable_bytes += source.bytes();
-        while (self.evictable.len() >= EVAL_COUNT_MAX || self.evictable_bytes > EVAL_BYTES_MAX)
-            && let Some(oldest) = self.evictable.values().min_by_key(|source| source.used.load(Relaxed))
+        while !self.evictable.is_empty()
+            && (self.evictable.len() >= EVAL_COUNT_MAX || self.evictable_bytes > EVAL_BYTES_MAX)
         {
+            self.evict_oldest();
+        }
+        self.evictable.insert(source.digest, Arc::clone(source));
+    }
+
+    fn evict_oldest(&mut self) {
+        if let Some(oldest) = self.evictable.values().min_by_key(|source| source.used.load(Relaxed)) {
             oldest.used.store(0, Relaxed);
             self.remove_evictable(oldest.digest);
             self.evicted += 1;
         }
-        self.evictable.insert(source.digest, Arc::clone(source));
     }
 }
 
@@ -90,7 +97,9 @@ impl Scripts {
             (None, Retention::Evictable) => cache.insert_evictable(&source),
             (known, Retention::Pinned) => {
                 cache.remove_evictable(digest);
-                cache.pinned.insert(digest, Arc::clone(known.as_ref().unwrap_or(&source)));
+                if cache.pinned.insert(digest, Arc::clone(known.as_ref().unwrap_or(&source))).is_none() {
+                    cache.pinned_bytes += source.bytes();
+                }
             }
         }
         let source = known.unwrap_or(source);
@@ -145,11 +154,30 @@ impl Scripts {
         self.interpreter() + self.cache.lock().evictable_bytes as u64
     }
 
+    /// Evicts EVAL texts until they take at most `bytes_max`. The most recently used one stays whatever its size.
+    #[doc(hidden)]
+    pub fn shrink_to(&self, bytes_max: usize) {
+        let mut cache = self.cache.lock();
+        while cache.evictable.len() > 1 && cache.evictable_bytes > bytes_max {
+            cache.evict_oldest();
+        }
+    }
+
+    /// Whether the pinned scripts would take at most `bytes_max` with this text.
+    #[doc(hidden)]
+    pub fn can_pin(&self, text: &[u8], bytes_max: usize) -> bool {
+        let pinned_bytes = self.cache.lock().pinned_bytes;
+        if pinned_bytes + text.len() <= bytes_max {
+            return true;
+        }
+        let digest = Digest::of(text);
+        self.cache.lock().pinned.contains_key(&digest)
+    }
+
     /// How many there are, and how many bytes they take.
     pub fn size(&self) -> (usize, usize) {
         let cache = self.cache.lock();
-        let pinned: usize = cache.pinned.values().map(|source| source.bytes()).sum();
-        (cache.pinned.len() + cache.evictable.len(), pinned + cache.evictable_bytes)
+        (cache.pinned.len() + cache.evictable.len(), cache.pinned_bytes + cache.evictable_bytes)
     }
 }
 

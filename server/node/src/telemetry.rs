@@ -12,6 +12,7 @@ pub(crate) mod histogram;
 pub(crate) mod hot_keys;
 mod key_sizes;
 pub(crate) mod log;
+mod recent;
 pub(crate) mod redact;
 pub(crate) mod slot_usage;
 pub(crate) mod slowlog;

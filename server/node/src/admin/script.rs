@@ -2,12 +2,11 @@
 //!
 //! LOAD is not here but where scripts are compiled (`dispatch/script`): what does not compile is not kept.
 
-use nuthatch_budget::Account;
 use nuthatch_lua::{Digest, Kill};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::Call;
-use crate::sys::memory::BUDGET;
+use crate::sys::memory::account_scripts;
 
 pub(super) fn exists(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let digests = call.args.skip(2);
@@ -24,7 +23,7 @@ pub(super) fn flush(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
     call.node.scripts.flush();
-    BUDGET.set(Account::Scripts, call.node.scripts.bounded_bytes());
+    account_scripts(&call.node.scripts);
     reply.ok();
 }
 

@@ -174,7 +174,7 @@ pub(crate) fn cursor_owner(node: &Node, session: &Session, index: &[u8], id: u64
         user: session.auth.user_name().to_owned(),
         index: (session.db, index.to_vec()),
         now: Duration::from_millis(clock::now().0),
-        bytes_max: node.config.settings().service.search_max_bytes.min(BUDGET.share(Share::Request)),
+        bytes_max: node.config.settings().service.search_max_bytes.min(BUDGET.share(Share::Cursors)),
     }
 }
 

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use nuthatch_budget::{Account, Share};
+use nuthatch_budget::Share;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Reservation};
 use nuthatch_lua::{Progress, Retention, Script, Scripts, Source, Vm};
@@ -15,7 +15,7 @@ use nuthatch_proto::slot::Slot;
 use super::refusal::Full;
 use crate::state::Node;
 use crate::sys::headroom::OnShortage;
-use crate::sys::memory::BUDGET;
+use crate::sys::memory::{BUDGET, account_scripts};
 use crate::sys::{allocator, headroom};
 
 /// How many scripts one thread has under way at most.
@@ -97,7 +97,7 @@ impl Runners {
         runner.isolation = Isolation::Reservation;
         if let Some(surplus) = self.idle.replace(Some(runner)) {
             surplus.vm.retire(&node.scripts);
-            BUDGET.set(Account::Scripts, node.scripts.bounded_bytes());
+            account_scripts(&node.scripts);
         }
     }
 }
@@ -137,7 +137,7 @@ impl Runner {
         let _growth = allocator::exempt_growth();
         let script = self.vm.compile(source, scripts, retention);
         self.vm.report(scripts);
-        BUDGET.set(Account::Scripts, scripts.bounded_bytes());
+        account_scripts(scripts);
         script
     }
 
@@ -152,7 +152,7 @@ impl Runner {
     /// Exempts what the heap takes now from `maxmemory`.
     pub(super) fn account(&mut self, scripts: &Scripts) {
         if self.vm.report(scripts) {
-            BUDGET.set(Account::Scripts, scripts.bounded_bytes());
+            account_scripts(scripts);
         }
     }
 

@@ -7,8 +7,10 @@
 mod query;
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use nuthatch_budget::RESERVED_FROM;
 use nuthatch_engine::internal::{Documents, execute};
 use nuthatch_engine::{Conflict, Context, Engine, HeldBack};
 use nuthatch_proto::ids::Timestamp;
@@ -30,7 +32,8 @@ use crate::state::Node;
 use crate::state::deferral::{self, Condition, Deferral, Flow, Rules};
 use crate::state::search::{Job, Reach, Search, Task};
 use crate::state::session::wait::Progress;
-use crate::state::stepper::Need;
+use crate::state::stepper::{Need, Stepper};
+use crate::sys::allocator;
 
 /// Whether a request may wait.
 #[derive(Clone, Copy)]
@@ -104,6 +107,7 @@ fn advance(
     loop {
         let is_outdated = search.gate_changes != node.engine.gate_changes() && !search.outlasts_migrations();
         if matches!(search.job, Job::Start) || is_outdated {
+            search.job = Job::Start;
             search.gate_changes = node.engine.gate_changes();
             match begin(batch, search, command, mode, reply)? {
                 Some(job) => search.job = job,
@@ -167,14 +171,52 @@ fn author(batch: &Batch<'_>) -> Author {
     if batch.engine.sees_expired { Author::Primary } else { Author::Client }
 }
 
+/// A parsed query can take twenty times its text, so one that may queue needs a reservation for that.
+fn parse(
+    batch: &Batch<'_>,
+    stepper: &mut Stepper,
+    Command { spec, args, .. }: Command<'_>,
+    mode: Mode<'_>,
+) -> Result<Task, Stop> {
+    let (node, session) = (&*batch.env.thread.node, &*batch.session);
+    let sender = if let Mode::AtOnce(sender, _) = mode { sender } else { Sender::Client };
+    let _exempt = allocator::exempt_growth();
+    let growth_before = allocator::own_growth();
+    let task = search::prepare(node, session, spec, args, sender).map_err(|error| {
+        // A removed node has forgotten the indexes. Its clients must turn to another node, not create them again.
+        let has_no_slots = node.cluster.as_ref().is_some_and(|cluster| cluster.topology().assigned() == 0);
+        if has_no_slots && matches!(spec.name, "ft.search" | "ft.aggregate") {
+            return Stop::Fail(route::error_text(node, session, &Redirect::ClusterDown));
+        }
+        Stop::Fail(error)
+    })?;
+    stepper.timeout = stepper.timeout.min(search::timeout(node, &task));
+    let bytes = (allocator::own_growth() - growth_before).max(0) as usize;
+    if bytes < RESERVED_FROM || matches!(mode, Mode::AtOnce(..)) {
+        return Ok(task);
+    }
+    match stepper.memory.poll_parsed(&session.client, bytes) {
+        Poll::Ready(true) => {
+            stepper.memory.hold(&session.client, 0);
+            Ok(task)
+        }
+        Poll::Ready(false) => Err(Error::NoMemory.into()),
+        Poll::Pending => {
+            stepper.need = Need::Memory(bytes);
+            Err(Stop::Wait(Condition::Step))
+        }
+    }
+}
+
 /// Answers the request, or returns the job that will.
 fn begin(
     batch: &mut Batch<'_>,
     search: &mut Search,
-    Command { spec, args, .. }: Command<'_>,
+    command: Command<'_>,
     mode: Mode<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Option<Job>, Stop> {
+    let Command { spec, args, .. } = command;
     let (thread, session, author) = (batch.env.thread, &*batch.session, author(batch));
     let (node, db) = (&*thread.node, session.db);
     let deletes_keys =
@@ -185,16 +227,7 @@ fn begin(
         reply.ok();
         return Ok(None);
     }
-    let sender = if let Mode::AtOnce(sender, _) = mode { sender } else { Sender::Client };
-    let task = search::prepare(node, session, spec, args, sender).map_err(|error| {
-        // A removed node has forgotten the indexes. Its clients must turn to another node, not create them again.
-        let has_no_slots = node.cluster.as_ref().is_some_and(|cluster| cluster.topology().assigned() == 0);
-        if has_no_slots && matches!(spec.name, "ft.search" | "ft.aggregate") {
-            return Stop::Fail(route::error_text(node, session, &Redirect::ClusterDown));
-        }
-        Stop::Fail(error)
-    })?;
-    search.stepper.timeout = search.stepper.timeout.min(search::timeout(node, &task));
+    let task = parse(batch, &mut search.stepper, command, mode)?;
     let may_forward =
         node.in_cluster() && session.client.forwarded.is_none() && matches!(mode, Mode::InSteps);
     match task {

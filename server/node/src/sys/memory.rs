@@ -16,6 +16,7 @@ use bytes::Bytes;
 use nuthatch_budget::{Account, Budget, Process, Share, UNLIMITED};
 use nuthatch_config::{MemoryRules, Settings};
 use nuthatch_engine::Engine;
+use nuthatch_lua::Scripts;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -153,6 +154,12 @@ impl AsRef<[u8]> for ExemptBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
+}
+
+/// Keeps the cached EVAL texts within their share, and exempts them and the interpreters' heaps.
+pub(crate) fn account_scripts(scripts: &Scripts) {
+    scripts.shrink_to(BUDGET.share(Share::Scripts));
+    BUDGET.set(Account::Scripts, scripts.bounded_bytes());
 }
 
 /// How many bytes are used.

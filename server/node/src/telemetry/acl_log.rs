@@ -1,12 +1,11 @@
 //! The recent denials and failed logins of ACL LOG, and their counters.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
-use crate::sys::memory::Exempt;
+use super::recent::Recent;
 
 /// An event joins an equal one among this many recent entries, if that was updated within this many milliseconds.
 const GROUP_ENTRIES: usize = 10;
@@ -55,8 +54,8 @@ pub(crate) struct Entry {
 
 #[derive(Debug, Default)]
 pub(crate) struct AclLog {
-    /// The newest first, and the next id.
-    entries: Mutex<(VecDeque<(Entry, Exempt)>, usize)>,
+    /// With the next id.
+    entries: Mutex<(Recent<Entry>, usize)>,
     counts: [AtomicU64; 5],
 }
 
@@ -64,27 +63,25 @@ impl AclLog {
     pub(crate) fn add(&self, event: Event, client: String, now: Timestamp, max_len: usize) {
         self.counts[event.reason as usize].fetch_add(1, Ordering::Relaxed);
         let (entries, next_id) = &mut *self.entries.lock();
-        let is_same =
-            |(entry, _): &(Entry, _)| entry.event == event && now.0.abs_diff(entry.updated.0) <= GROUP_MS;
+        let is_same = |entry: &Entry| entry.event == event && now.0.abs_diff(entry.updated.0) <= GROUP_MS;
         let same = entries.iter().take(GROUP_ENTRIES).position(is_same);
         let entry = match same.and_then(|index| entries.remove(index)) {
-            Some((entry, _)) => Entry { count: entry.count + 1, client, updated: now, ..entry },
+            Some(entry) => Entry { count: entry.count + 1, client, updated: now, ..entry },
             None => {
                 *next_id += 1;
                 Entry { id: *next_id - 1, event, count: 1, client, created: now, updated: now }
             }
         };
         let texts = entry.client.capacity() + entry.event.object.capacity() + entry.event.user.capacity();
-        entries.push_front((entry, Exempt::new(size_of::<Entry>() + texts)));
-        entries.truncate(max_len);
+        entries.push(entry, texts, max_len);
     }
 
     pub(crate) fn newest(&self, count: usize) -> Vec<Entry> {
-        self.entries.lock().0.iter().take(count).map(|(entry, _)| entry.clone()).collect()
+        self.entries.lock().0.iter().take(count).cloned().collect()
     }
 
     pub(crate) fn clear(&self) {
-        self.entries.lock().0 = VecDeque::new();
+        self.entries.lock().0 = Recent::default();
     }
 
     pub(crate) fn count(&self, reason: Reason) -> u64 {

@@ -6,12 +6,10 @@
 //! Commands that ran together share their time ([`crate::dispatch`]), but those whose time grows with the data are timed
 //! alone: only they can be slow.
 
-use std::collections::VecDeque;
-
 use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 
-use crate::sys::memory::Exempt;
+use super::recent::Recent;
 
 /// How many words of a request are kept.
 const WORDS_MAX: usize = 32;
@@ -37,20 +35,16 @@ pub(crate) struct SlowCommand {
 }
 
 impl SlowCommand {
-    fn memory(&self) -> usize {
+    fn allocated(&self) -> usize {
         let words = self.words.capacity() * size_of::<Vec<u8>>()
             + self.words.iter().map(Vec::capacity).sum::<usize>();
-        size_of::<Self>()
-            + size_of::<(Box<Self>, Exempt)>()
-            + words
-            + self.address.capacity()
-            + self.name.capacity()
+        words + self.address.capacity() + self.name.capacity()
     }
 }
 
 #[derive(Debug, Default)]
 struct Entries {
-    newest_first: VecDeque<(Box<SlowCommand>, Exempt)>,
+    newest_first: Recent<SlowCommand>,
     next_id: u64,
 }
 
@@ -61,12 +55,11 @@ pub(crate) struct Slowlog(Mutex<Entries>);
 impl Slowlog {
     /// Keeps a command, and of all commands the newest `max_len`.
     pub(crate) fn add(&self, mut command: SlowCommand, max_len: usize) {
-        let exempt = Exempt::new(command.memory());
+        let allocated = command.allocated();
         let mut entries = self.0.lock();
         command.id = entries.next_id;
         entries.next_id += 1;
-        entries.newest_first.push_front((Box::new(command), exempt));
-        entries.newest_first.truncate(max_len);
+        entries.newest_first.push(command, allocated, max_len);
     }
 
     /// Forgets all but the newest `max_len`: there may be fewer to keep than there were.
@@ -81,18 +74,12 @@ impl Slowlog {
 
     /// The newest ones.
     pub(crate) fn newest(&self, count: usize) -> Vec<SlowCommand> {
-        self.0
-            .lock()
-            .newest_first
-            .iter()
-            .take(count)
-            .map(|(command, _)| SlowCommand::clone(command))
-            .collect()
+        self.0.lock().newest_first.iter().take(count).cloned().collect()
     }
 
     /// Forgets all of them.
     pub(crate) fn reset(&self) {
-        self.0.lock().newest_first = VecDeque::new();
+        self.0.lock().newest_first = Recent::default();
     }
 }
 

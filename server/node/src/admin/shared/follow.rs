@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use nuthatch_budget::Account;
 use nuthatch_cluster::internal::{ScriptRecords, property};
 use nuthatch_cluster::topology::Topology;
 use nuthatch_config::{Config, SetError, Settings};
@@ -16,7 +15,7 @@ use crate::admin::config;
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
 use crate::sys::limits;
-use crate::sys::memory::BUDGET;
+use crate::sys::memory::account_scripts;
 
 /// Restores the options under which the node wrote its files, before it loads them. A newer `appendonly` could select the wrong ones.
 pub(crate) fn restore(node: &Node, stored: Arc<Topology>) {
@@ -111,6 +110,6 @@ fn apply_scripts(node: &Node, cluster: &MetadataHandle) {
     for source in records.texts[known..].iter().filter_map(|text| Source::new(Digest::of(text), text).ok()) {
         node.scripts.keep(Arc::new(source), Retention::Pinned);
     }
-    BUDGET.set(Account::Scripts, node.scripts.bounded_bytes());
+    account_scripts(&node.scripts);
     *applied = records;
 }

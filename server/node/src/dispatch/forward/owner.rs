@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_budget::Account;
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
 use nuthatch_engine::internal::OnBusy;
 use nuthatch_lua::{Digest, Retention, Source};
@@ -33,7 +32,7 @@ use crate::state::search::Search;
 use crate::state::session::Session;
 use crate::state::session::wait::Progress;
 use crate::sys::clock;
-use crate::sys::memory::BUDGET;
+use crate::sys::memory::account_scripts;
 
 /// The message that gives a channel the state of this session.
 pub(crate) fn session(session: &Session) -> Vec<u8> {
@@ -219,6 +218,6 @@ pub(super) fn keep_script(node: &Node, digest: Digest, text: &[u8]) {
         && let Ok(source) = Source::new(digest, text)
     {
         node.scripts.keep(Arc::new(source), Retention::Evictable);
-        BUDGET.set(Account::Scripts, node.scripts.bounded_bytes());
+        account_scripts(&node.scripts);
     }
 }

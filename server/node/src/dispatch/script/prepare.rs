@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use nuthatch_budget::Share;
 use nuthatch_config::Settings;
 use nuthatch_lua::{Digest, Invocation, Retention, Script, ScriptFlags, Source};
 use nuthatch_proto::internal::command_table::ScriptCommand;
@@ -20,6 +21,7 @@ use crate::ops::libraries;
 use crate::state::Node;
 use crate::state::role::MASTER_DOWN;
 use crate::state::session::Session;
+use crate::sys::memory::BUDGET;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -108,6 +110,10 @@ pub(super) fn load(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) {
+    if !node.scripts.can_pin(args.at(2), BUDGET.share(Share::Scripts)) {
+        return reply
+            .error("OOM loaded scripts may take an eighth of memory-limit; use SCRIPT FLUSH or EVAL");
+    }
     runner.limit_heap(settings);
     match script_with_text(node, runner, args.at(2), Retention::Pinned) {
         Ok(script) => reply.bulk(script.source.digest.to_string().as_bytes()),

@@ -10,6 +10,8 @@ use crate::sys::memory::Exempt;
 
 #[derive(Default)]
 pub(crate) struct ResultMemory {
+    /// What the parsed query takes. The callers' amounts come on top of it.
+    parsed: usize,
     /// What the query had after its last step.
     held: usize,
     /// What it may have, with its reply.
@@ -23,6 +25,7 @@ impl ResultMemory {
     /// Ready with whether the query may have so many bytes in all.
     #[inline]
     pub(crate) fn poll_reserve(&self, client: &Client, waker: &Waker, bytes: usize) -> Poll<bool> {
+        let bytes = self.parsed + bytes;
         if bytes <= self.reserved.get().max(RESERVED_FROM) {
             return Poll::Ready(true);
         }
@@ -35,12 +38,23 @@ impl ResultMemory {
         Poll::Ready(is_granted)
     }
 
+    /// Reserves for a parsed query. Unless that is ready, the caller drops the query and parses it again later.
+    pub(crate) fn poll_parsed(&mut self, client: &Client, bytes: usize) -> Poll<bool> {
+        self.parsed = 0;
+        let poll = self.poll_reserve(client, Waker::noop(), bytes);
+        if poll == Poll::Ready(true) {
+            self.parsed = bytes;
+        }
+        poll
+    }
+
     /// Its largest reservation.
     pub(crate) fn peak(&self) -> usize {
         self.peak.get()
     }
 
     pub(crate) fn hold(&mut self, client: &Client, bytes: usize) {
+        let bytes = self.parsed + bytes;
         client.spend(bytes.saturating_sub(self.held));
         self.exempt.resize(bytes);
         self.held = bytes;
