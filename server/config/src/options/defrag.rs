@@ -9,7 +9,7 @@ const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 /// The rows.
 #[rustfmt::skip]
 pub(super) static OPTIONS: &[OptionSpec] = &[
-    works("activedefrag", Kind::Bool, "no", "Move data out of sparse pages in the background, so that their memory returns to the system. Unless it is set, a node with a memory limit does so from a few percent of waste on."),
+    works("activedefrag", Kind::Bool, "no", "Move data out of sparse pages in the background, so that their memory returns to the system. Unless it is set, a node with a memory limit does so from a few percent of waste on. Near memory-limit, a node always does."),
     works("active-defrag-ignore-bytes", Kind::Memory(1), "104857600", "Do not defragment while fragmentation is below this many bytes."),
     works("active-defrag-threshold-lower", Kind::Integer(0, 1000), "10", "Do not defragment while fragmentation is below this percentage of used memory."),
     works("active-defrag-threshold-upper", Kind::Integer(0, 1000), "100", "The percentage of fragmentation at which defragmentation runs at `active-defrag-cycle-max`."),
