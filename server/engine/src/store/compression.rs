@@ -68,6 +68,8 @@ pub(crate) struct Signals {
     /// A slot was emptied, as a replica's flush does, so the dictionary must be replaced.
     pub(crate) is_stale: AtomicBool,
     pub(crate) has_evicted: AtomicBool,
+    /// A client has stored a value since the last grant of credit.
+    pub(crate) has_stored: AtomicBool,
     /// How much more may be decompressed for any edit, or for a hot value.
     pub(crate) credit: AtomicU64,
     /// Without credit, a value that is edited often stays plain while less than this is uncompressed.
@@ -168,6 +170,7 @@ impl Compression {
             let values = database.compress(entry, streak);
             if values > 0 {
                 database.signals.written.fetch_add(values * len as u64, Relaxed);
+                database.signals.has_stored.store(true, Relaxed);
             }
         }
     }

@@ -225,8 +225,10 @@ fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, databases: u64)
     let Pressure { used, limit, evicts, is_short } = pressure;
     // Reads must not cause the first eviction, nor have writes refused.
     let displaces = evicts && signals.phase() == Phase::Finished && signals.has_evicted.load(Relaxed);
+    // A cache that is only read keeps its keys.
+    let excess = if signals.has_stored.swap(false, Relaxed) { limit / HOT_STEP } else { 0 };
     let (share, step) = match displaces {
-        true => (limit / HOT_SHARE / databases, limit.saturating_add(limit / HOT_STEP).saturating_sub(used)),
+        true => (limit / HOT_SHARE / databases, limit.saturating_add(excess).saturating_sub(used)),
         false if is_short => (0, 0),
         false => (limit.saturating_sub(used) / databases, limit.saturating_sub(used) / 2),
     };

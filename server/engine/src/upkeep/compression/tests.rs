@@ -129,6 +129,9 @@ fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
     assert_eq!(cache.read_often(), 3000, "the policy may have nothing to evict");
     cache.bench.engine.hash().compression.note_eviction(None, true);
     cache.settle(FULL);
+    assert_eq!(cache.read_often(), 3000, "a cache that is only read evicts nothing");
+    cache.bench.check(&format!("SET 8 {}", record(1, 8)), "+OK");
+    cache.compressor.step(&cache.bench.engine, Timestamp(cache.bench.now), |_| FULL);
     assert_eq!(cache.read_often(), 2999);
 }
 
