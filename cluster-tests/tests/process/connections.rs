@@ -44,9 +44,14 @@ fn a_pipeline_is_read_while_its_replies_wait() {
     client.send(request.repeat(1000));
     client.stream().shutdown(Shutdown::Write).unwrap();
     assert_cache_is_whole(&server);
-    assert!(server.number("client_recent_max_output_buffer") < 1 << 20);
+    assert!(server.number("client_recent_max_output_buffer") < 26_000_000, "at most half of them have run");
     (0..1000).for_each(|_| client.expect(&reply));
     client.expect_closed();
+
+    let mut client = server.connect();
+    client.send("GETRANGE large 0 49999\r\n".repeat(1000));
+    assert_cache_is_whole(&server);
+    assert!(server.number("mem_clients_normal") < 1 << 20, "short requests wait instead of their replies");
 }
 
 #[test]

@@ -204,8 +204,9 @@ impl<'a> Connection<'a> {
             if self.has_unsaved_flush() {
                 Box::pin(self.hold_for_flush()).await?;
             }
+            let is_corked = self.socket.input.len() > 0 && self.cork();
             self.send()?;
-            if !self.socket.is_flushed() {
+            if !self.socket.is_flushed() && !is_corked {
                 if !self.session.auth.authenticated() {
                     return Err(self.socket.disconnect(Limit::OutputBuffer));
                 }
@@ -224,6 +225,13 @@ impl<'a> Connection<'a> {
                 return Ok(Exit::Move(None));
             }
         }
+    }
+
+    /// See [`Socket::cork`].
+    #[cold]
+    fn cork(&mut self) -> bool {
+        let Scratch { replies, engine, .. } = &*self.thread.scratch.borrow();
+        self.session.auth.authenticated() && self.socket.cork(replies.len() + engine.attachments.bytes())
     }
 
     #[cold]

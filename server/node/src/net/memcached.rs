@@ -174,6 +174,10 @@ impl Translator {
         self.has_unsent() && !may_run
     }
 
+    fn takes_requests(&self) -> bool {
+        self.codec.progress() == Progress::Ready && !self.is_backed_up()
+    }
+
     pub(super) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.has_unsent() { self.stream.poll_write_ready(cx) } else { Poll::Ready(Ok(())) }
     }
@@ -183,7 +187,7 @@ impl Translator {
         let is_ready = match self.codec.progress() {
             _ if !self.unread.is_empty() => true,
             _ if is_writable => true,
-            _ if self.has_unsent() && self.is_backed_up() => false,
+            _ if self.has_unsent() && !self.takes_requests() => false,
             Progress::Paused => return Poll::Pending,
             Progress::Closed => true,
             Progress::Ready => self.backlog != Backlog::Incomplete || self.has_ended() || self.must_reset(),
@@ -229,10 +233,9 @@ impl Translator {
                 break;
             }
             let has_unsent = self.has_unsent() && self.poll_flush(cx).is_pending();
-            let is_blocked = has_unsent && self.is_backed_up();
+            let is_blocked = has_unsent && !self.takes_requests();
             match (self.codec.progress(), self.backlog) {
                 _ if is_blocked => {}
-                (Progress::Closed, _) if has_unsent => return Poll::Pending,
                 (Progress::Closed, _) => break,
                 // The next write lets it go on, and the connection reads again after each.
                 (Progress::Paused, _) => return Poll::Pending,

@@ -69,6 +69,13 @@ impl Output {
         }
     }
 
+    /// The next replies are kept without an attempt to write them.
+    pub(super) fn cork(&mut self) {
+        if self.is_empty() {
+            self.segments.push_back(Segment::default());
+        }
+    }
+
     /// Like [`Self::send`], for replies with attachments.
     pub(super) fn send_with(
         &mut self,

@@ -44,6 +44,10 @@ const LIMIT_CHECKED: usize = 16 * 1024;
 /// A client that closes its connection sooner after a request never meant to read the reply, or has only half-closed.
 const CLIENT_TIMEOUT_MIN_MS: u64 = 80;
 
+/// Replies are [corked](Socket::cork) up to this length, and for so much input.
+const CORKED_MAX: usize = 8 * 1024;
+const CORKED_INPUT_MAX: usize = 512 * 1024;
+
 const LINGER: Duration = Duration::from_millis(200);
 
 /// The connection is over. If a limit was the cause, its [`Client`] has recorded that.
@@ -106,9 +110,9 @@ pub(super) fn is_short_of_memory() -> bool {
 }
 
 /// Whether more requests should run while so many bytes of `replies` are unsent. `requests` have caused those, and `buffered` wait.
-/// A long backlog pays for a trial, since its replies may be shorter.
+/// A long backlog pays for a trial, since its replies may be shorter. In a tie the requests wait, because they have a limit.
 pub(super) fn is_worth_running(replies: usize, requests: usize, buffered: usize) -> bool {
-    replies <= requests + buffered / 8
+    replies <= requests - requests / 8 + buffered / 8
 }
 
 impl<'a> Socket<'a> {
@@ -188,23 +192,52 @@ impl<'a> Socket<'a> {
         .await
     }
 
-    /// Waits for more bytes of an incomplete request; `false` if there are none but pushes.
+    /// Waits for more bytes of an incomplete request; `false` if there are none but pushes. Writes the replies meanwhile.
     #[cold]
     pub(super) async fn read_more(&mut self) -> Result<bool, Closed> {
-        poll_fn(|cx| {
+        let len = poll_fn(|cx| {
             self.check_open()?;
             let filled = match self.poll_reserve(cx)? {
                 Poll::Ready(()) => self.poll_fill(cx)?,
                 Poll::Pending => Poll::Pending,
             };
             match filled {
-                Poll::Pending if self.client.is_pushed() => Poll::Ready(Ok(false)),
-                Poll::Pending => Poll::Pending,
-                Poll::Ready(0) => Poll::Ready(Err(Closed)),
-                Poll::Ready(_) => Poll::Ready(Ok(true)),
+                Poll::Pending if self.client.is_pushed() => Poll::Ready(Ok(None)),
+                Poll::Pending => {
+                    if self.uncommitted.is_none() {
+                        ready!(self.poll_flush(cx))?;
+                    }
+                    Poll::Pending
+                }
+                Poll::Ready(len) => Poll::Ready(Ok::<_, Closed>(Some(len))),
             }
         })
-        .await
+        .await?;
+        if len == Some(0) {
+            return Box::pin(self.flush()).await.and(Err(Closed));
+        }
+        Ok(len.is_some())
+    }
+
+    /// Keeps the next `len` bytes of replies until [`Self::read_more`] finds no input, if they are short and a request is incomplete.
+    /// A write for each read of a long pipeline would cost as much as its commands. Its tiny packets would also overflow the receive
+    /// buffer of a client that reads at the end, after which Linux 6.18 stalls the connection.
+    pub(super) fn cork(&mut self, len: usize) -> bool {
+        let Size { allocated, borrowed, requests } = self.output.size();
+        let is_streaming = !self.input.is_ready() && requests + self.input.len() < CORKED_INPUT_MAX;
+        let is_corked = is_streaming
+            && (1..CORKED_MAX).contains(&(allocated + borrowed + len))
+            && !self.client.is_restricted()
+            && self.may_run_ahead();
+        if is_corked {
+            self.output.cork();
+        }
+        is_corked
+    }
+
+    /// An invalidation on another connection must not overtake its reply, and a channel has its own flow control.
+    fn may_run_ahead(&self) -> bool {
+        self.client.tracker().is_none() && self.client.forwarded.is_none()
     }
 
     /// Accounts for the input that a batch has left, and for the decoder's `decoded` bytes.
@@ -311,8 +344,7 @@ impl<'a> Socket<'a> {
     /// The same, or until requests have arrived that should run first.
     #[cold]
     pub(super) async fn flush_or_run_ahead(&mut self) -> Result<(), Closed> {
-        // An invalidation on another connection must not overtake its reply, and a channel has its own flow control.
-        if self.client.tracker().is_some() || self.client.forwarded.is_some() {
+        if !self.may_run_ahead() {
             return self.flush().await;
         }
         let most = BUDGET.share(Share::Request).min(self.client.output_limit() / 2);
