@@ -37,7 +37,7 @@ floods! {
     },
     monitors: |server| {
         let monitors = clients(server, 100, "MONITOR");
-        store(server, "new:", 0..2_000, 10_000);
+        repeat(server, 10_000, |number| format!("ECHO {number}{}", "e".repeat(10_000)));
         monitors
     },
     tracking: |server| names(server, &["HELLO 3", "CLIENT TRACKING ON"], "MGET"),

@@ -354,19 +354,40 @@ impl<P: Process> Budget<P> {
         self.process_limit().map_or(UNLIMITED, |limit| self.spare().max(Share::Clients.of(limit)))
     }
 
+    /// By how much buffers exceed their `share`, as far as the data needs that memory.
+    #[inline]
+    fn excess(&self, buffers: u64, share: u64) -> u64 {
+        if buffers <= share {
+            return 0;
+        }
+        // What was evicted for buffers looks like spare memory.
+        let lacking = (self.buffers() + self.share(Share::Step) as u64).saturating_sub(self.spare());
+        lacking.min(buffers - share)
+    }
+
+    /// A node that cannot evict has only its reserve for them.
+    #[inline]
+    fn share_of_queues(&self) -> u64 {
+        (self.share(Share::Queues) as u64).saturating_sub(self.plan.reserve.get())
+    }
+
     /// Whether clients have so many messages to read that publishers should slow down.
     #[inline]
     pub fn has_many_pushes(&self) -> bool {
-        let pushes = self.get(Account::Pushes);
-        pushes > self.share(Share::Clients) as u64 && pushes > self.spare()
+        self.excess(self.get(Account::Pushes), self.share_of_queues() / 2) > 0
     }
 
-    /// By how much pushes and registrations exceed their share, or what the data leaves if that is more.
+    /// By how much pushes and registrations exceed their share.
     #[inline]
     pub fn excess_of_queues(&self) -> u64 {
-        let queues = self.get(Account::Pushes) + self.get(Account::Registrations);
-        let excess = queues.saturating_sub(self.share(Share::Queues) as u64);
-        if excess == 0 { 0 } else { excess.min(queues.saturating_sub(self.spare())) }
+        self.excess(self.get(Account::Pushes) + self.get(Account::Registrations), self.share_of_queues())
+    }
+
+    /// Whether messages pile up from a source that cannot slow down: a script, or eviction itself, whose events may exceed its keys.
+    pub fn is_flooded(&self) -> bool {
+        let has_many = self.get(Account::Pushes) > self.share(Share::SmallRequests) as u64;
+        (has_many && self.footprint() > self.plan.ceiling.get())
+            || self.excess_of_queues() > self.share(Share::SmallRequests) as u64
     }
 
     /// Whether a queue whose writer cannot wait holds so much that it is dropped, even if it is a replica's.

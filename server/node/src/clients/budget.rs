@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-use nuthatch_budget::{Account as Total, RESERVED_FROM, Share};
+use nuthatch_budget::{Account as Total, SHORT_REPLY, Share};
 use parking_lot::Mutex;
 
 use super::Client;
@@ -157,7 +157,7 @@ fn disconnect_for_queues(clients: &[Arc<Client>]) {
     let largest = holders.first().map_or(0, |&(bytes, ..)| bytes);
     for (bytes, registrations, client) in holders {
         // Shared messages that a disconnected client is still sending are no reason to go on to small holders.
-        if BUDGET.excess_of_queues() <= ending as u64 || bytes < RESERVED_FROM.max(largest / 8) {
+        if BUDGET.excess_of_queues() <= ending as u64 || bytes < SHORT_REPLY.max(largest / 8) {
             break;
         }
         client.disconnect(Limit::ProcessMemory);

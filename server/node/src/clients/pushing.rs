@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nuthatch_budget::SHORT_REPLY;
 use nuthatch_proto::resp::{Attachments, Protocol};
 
 use super::budget::Buffer;
@@ -10,7 +11,7 @@ use super::message::{Message, SHARED_FROM};
 use super::pushes::{Chain, Len, Take};
 use super::{Client, KILLED, Limit, PUSHED};
 use crate::sys::headroom::{self, OnShortage};
-use crate::sys::memory::Exempt;
+use crate::sys::memory::{BUDGET, Exempt};
 
 /// Keeps a large message from evicting keys while it moves between buffers.
 fn exempt_copies(bytes: usize) -> Option<Exempt> {
@@ -80,6 +81,7 @@ impl Client {
 
     fn enqueue(&self, append: impl FnOnce(&mut Chain)) {
         let mut before = KILLED;
+        let mut is_behind = false;
         self.pushes.change(
             |queue| {
                 if !self.is_killed() {
@@ -87,8 +89,14 @@ impl Client {
                     before = self.signals.fetch_or(PUSHED, Ordering::Release);
                 }
             },
-            |len| self.charge_pushes(len),
+            |len| {
+                is_behind = len.own >= SHORT_REPLY;
+                self.charge_pushes(len);
+            },
         );
+        if is_behind && !self.is_follower() && BUDGET.is_flooded() {
+            self.disconnect(Limit::ProcessMemory);
+        }
         if before & KILLED == 0 {
             self.end_if_over_limit();
         }
