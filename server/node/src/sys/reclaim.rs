@@ -57,9 +57,17 @@ impl Options {
         }
     }
 
+    /// Whether some keys may be out of eviction's reach.
+    fn spares_keys(&self) -> bool {
+        !self.rules.databases.is_empty()
+            || self.rules.policy(None).is_some_and(|policy| policy.among == Among::Expiring)
+    }
+
     /// The last measurements are as in [`Limits`].
     fn apply(&self, Limits { external, evictable, .. }: Limits) {
         let process = self.rules.process();
+        // Until the next measurement, new keys do not count as evictable.
+        let evictable = if self.spares_keys() { evictable.min(BUDGET.data()) } else { UNLIMITED };
         let limits = Limits {
             maxmemory: if self.settings.maxmemory == 0 { UNLIMITED } else { self.settings.maxmemory },
             process: process.limit.bytes(self.system).unwrap_or(UNLIMITED),
@@ -301,8 +309,8 @@ impl Reclaimer {
         }
         self.cgroup_read = clock::monotonic();
         // It locks slots, whose holder may be changing the options.
-        let rules = Arc::clone(&self.control.options.lock().rules);
-        let evictable = self.evictable(engine, &rules, limits);
+        let current = self.control.options.lock().clone();
+        let evictable = self.evictable(engine, &current, limits);
         let mut options = self.control.options.lock();
         if with_limit {
             let before = std::mem::replace(&mut options.system, SystemMemory::read());
@@ -320,16 +328,16 @@ impl Reclaimer {
     }
 
     /// It matters only for the reserve of a node that is nearly full.
-    fn evictable(&mut self, engine: &Engine, rules: &MemoryRules, limits: Limits) -> u64 {
-        let is_far_from_full = BUDGET.data() < Share::Request.of(limits.process);
-        if is_far_from_full || limits.maxmemory != UNLIMITED || !limits.evicts {
-            return UNLIMITED;
+    fn evictable(&mut self, engine: &Engine, options: &Options, limits: Limits) -> u64 {
+        if limits.maxmemory != UNLIMITED || !limits.evicts || !options.spares_keys() {
+            UNLIMITED
+        } else if BUDGET.data() < Share::Request.of(limits.process) {
+            0
+        } else if options.rules.databases.is_empty() {
+            engine.expiring_bytes(&mut self.rng)
+        } else {
+            memory::borrowers(&options.rules, engine).map(|(_, bytes)| bytes).sum()
         }
-        if !rules.databases.is_empty() {
-            return memory::borrowers(rules, engine).map(|(_, bytes)| bytes).sum();
-        }
-        let is_volatile = rules.policy(None).is_some_and(|policy| policy.among == Among::Expiring);
-        if is_volatile { engine.expiring_bytes(&mut self.rng) } else { UNLIMITED }
     }
 
     /// Returns whether the period's work is due.
