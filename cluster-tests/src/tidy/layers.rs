@@ -27,7 +27,7 @@ const DISPATCH_LAYERS: &[&str] = &[
     "command", "env", "wait", "eviction", "receipt", "reply", "track",
     "account", "reject", "resolve", "authorize", "forward", "route", "admit",
     "expiry", "memory", "migrate", "deferred",
-    "batch", "keys", "search", "execute", "block", "request", "script", "transaction",
+    "batch", "keys", "search", "execute", "nested", "block", "request", "script", "transaction",
     "resume", "pipeline", "large", "applied", "tests",
 ];
 

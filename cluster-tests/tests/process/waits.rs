@@ -9,15 +9,14 @@ use crate::SERVER;
 
 const ENDLESS_SCRIPT: &str = r#"EVAL "while true do redis.call('GET', KEYS[1]) end" 1 key"#;
 
-const OPTIONS: [&str; 10] = [
+const OPTIONS: [&str; 9] = [
     "--enable-debug-command",
     "yes",
     "--busy-reply-threshold",
     "100000",
     "--io-threads",
     "1",
-    "--rename-command",
-    "STRLEN LENGTH",
+    "--rename-command STRLEN LENGTH",
     "--save",
     "",
 ];
@@ -174,7 +173,8 @@ impl Held {
 
     fn release(&self, server: &Server, id: &str) {
         for release in self.releases {
-            server.run(&release.replace("ID", id));
+            // A script that has been read may not have begun yet.
+            eventually(release, || server.try_run(&release.replace("ID", id)).is_ok());
         }
     }
 }

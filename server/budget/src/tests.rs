@@ -395,7 +395,7 @@ fn large_requests_take_turns_and_small_ones_pass_them() {
     use Admission::{Run, Wait};
     let model = Model::full(256 * MIB, true);
     let full = model.data();
-    let mut requests = Vec::from([25, 25, 25, 2].map(|size| Request::new(&model, size * MIB)));
+    let mut requests = Vec::from([35, 35, 35, 2].map(|size| Request::new(&model, size * MIB)));
     let run = |requests: &mut [Request<'_>], steps| {
         let mut admissions = Vec::new();
         for _ in 0..steps {
@@ -405,13 +405,17 @@ fn large_requests_take_turns_and_small_ones_pass_them() {
         admissions
     };
     assert_eq!(run(&mut requests, 100), [Run, Wait, Wait, Run]);
-    assert!(model.data() >= full - 28 * MIB, "{model:?}");
+    assert!(model.data() >= full - 38 * MIB, "{model:?}");
     requests.remove(0);
     assert_eq!(run(&mut requests, 100), [Run, Wait, Run]);
     // A slow leader does not keep the next one waiting for good.
     assert_eq!(run(&mut requests, 600), [Run; 3]);
     requests.push(Request::new(&model, MIB));
     assert_eq!(run(&mut requests, 1), [Run; 4]);
+    // One within the clients' share delays nobody.
+    requests.clear();
+    requests.extend([25; 3].map(|size| Request::new(&model, size * MIB)));
+    assert_eq!(run(&mut requests, 100), [Run, Run, Wait]);
 }
 
 #[test]

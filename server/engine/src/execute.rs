@@ -15,7 +15,8 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use crate::base::error::CommandError;
-use crate::command::{self, cluster_scan, keyspace};
+use crate::command::allocation::announce;
+use crate::command::{self, Handled, cluster_scan, keyspace};
 use crate::engine::locked::LockedSlots;
 use crate::engine::report::Report;
 use crate::engine::{Engine, Refused};
@@ -192,12 +193,18 @@ pub(crate) fn answer_followed(
     if !slots.is_followed() {
         return answer(command, cx, slots, args, reply);
     }
-    if let Err(error) = slots.engine().preserve_command(slots, cx, command, args) {
+    if let Err(error) = preserve(slots, cx, command, args) {
         return reply.error(&error.to_string());
     }
     cx.sink().begin(slots.db(), Running::Data(command, args));
     answer(command, cx, slots, args, reply);
     cx.sink().done(true);
+}
+
+/// Copies what a running snapshot still needs. Fails if the command should wait for the memory of those copies.
+#[inline]
+fn preserve(slots: &LockedSlots<'_>, cx: &Context<'_>, command: DataCommand, args: Args<'_>) -> Handled {
+    slots.engine().preserve_command(slots, cx, command, args, |bytes| announce(cx, bytes, || bytes))
 }
 
 /// Works off what a command changed, or keeps it for the end of the transaction that the command belongs to.

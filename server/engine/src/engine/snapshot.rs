@@ -35,8 +35,6 @@ use self::progress::{Detached, Piece, Progress, Source};
 use crate::base::charge::Charge;
 use crate::base::time_shift::TimeShift;
 use crate::base::work;
-use crate::command::Handled;
-use crate::command::allocation::announce;
 use crate::engine::Engine;
 use crate::engine::locked::LockedSlots;
 use crate::format::rdb::Version;
@@ -573,15 +571,17 @@ impl Engine {
         self.is_followed().then(|| self.snapshot.lock().clone()).flatten()
     }
 
-    /// Copies what a command is about to change, if a snapshot is still to see it. Fails if the command should wait for memory.
+    /// Copies what a command is about to change, if a snapshot is still to see it. `announce` hears of the memory for
+    /// each copy, and may stop the command.
     #[cold]
-    pub(crate) fn preserve_command(
+    pub(crate) fn preserve_command<E>(
         &self,
         slots: &LockedSlots<'_>,
         cx: &Context<'_>,
         command: DataCommand,
         args: Args<'_>,
-    ) -> Handled {
+        announce: impl Fn(usize) -> Result<(), E>,
+    ) -> Result<(), E> {
         let Some(snapshot) = self.running_snapshot() else { return Ok(()) };
         let mut outcome = Ok(());
         changes::of_command(command, args, cx.wall_time(), |key, change| {
@@ -591,8 +591,7 @@ impl Engine {
                 let Some(data) = slots.slot(place).filter(|_| outcome.is_ok()) else { continue };
                 if change.is_some() {
                     snapshot.work_on(self.hash(), place, data, |progress, source| {
-                        let bytes = progress.memory_to_prepare(source, key);
-                        outcome = announce(cx, bytes, || bytes);
+                        outcome = announce(progress.memory_to_prepare(source, key));
                     });
                 }
                 if outcome.is_ok() {

@@ -214,7 +214,7 @@ pub fn execute_or_wait(
     let start = reply.mark();
     cx.touched.set_noting(slots.is_attended());
     if slots.is_followed() {
-        if let Err(error) = engine.preserve_command(&slots, cx, command, args) {
+        if let Err(error) = super::preserve(&slots, cx, command, args) {
             reply.error(&error.to_string());
             return Ok(None);
         }

@@ -124,18 +124,9 @@ pub(in crate::dispatch) fn apply(
         }
         Control::Unwatch => session.end_transaction(&node.engine),
         Control::Query(query) => {
-            queries::answer(
-                Call {
-                    node,
-                    session,
-                    now: env.now,
-                    args: args.skip(2),
-                    report: &node.engine.report(OnBusy::Wait),
-                },
-                query,
-                env.guard.is_some(),
-                replies,
-            );
+            let report = &node.engine.report(OnBusy::Wait);
+            let call = Call { node, session, now: env.now, args: args.skip(2), report };
+            queries::answer(call, query, env.guard.is_some(), replies);
         }
         Control::Caching => session.caching = true,
         Control::Resume { waited_ms, blocked } => {
