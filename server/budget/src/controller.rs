@@ -218,7 +218,7 @@ impl Controller {
     pub(crate) fn refuses(&self, bytes: u64, allocated: u64, waited: Duration, expects_help: bool) -> bool {
         let is_outdated = allocated + MIB < self.stall.allocated && waited < REFUSAL_TIMEOUT / 50;
         let is_stalled = self.process.is_stalled() && self.stall.demand >= bytes && !is_outdated;
-        let is_hopeless = !self.may_recover && (!expects_help || self.process == ProcessState::Exhausted);
+        let is_hopeless = !self.may_recover && !expects_help;
         (is_stalled && (is_hopeless || waited.min(self.stalled_for) > REFUSAL_TIMEOUT))
             || waited > 6 * REFUSAL_TIMEOUT
     }

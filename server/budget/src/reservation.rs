@@ -4,8 +4,8 @@
 //! demand then lowers the data's limit, and it waits until that memory is free.
 //!
 //! Requests grow, so half-finished ones could fill their share and wait for each other. Therefore one at a time, the *leader*, is
-//! admitted at any size. The role passes to the next request at once while all others are within the clients' share, so a slow client
-//! within that share delays nobody.
+//! admitted at any size. While it waits for its client and all requests are within the clients' share, the role passes on at once. So a
+//! slow client within that share delays nobody.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::budget::{Budget, Process, Published};
-use crate::controller::{Admission, DataState};
+use crate::controller::{Admission, DataState, ProcessState};
 use crate::limits::{LARGE, RESERVED_FROM, STALL_TIMEOUT, Share};
 
 /// A leader that keeps others waiting for this long is replaced. A stalled client has been disconnected by then.
@@ -65,6 +65,8 @@ struct Queue {
     size: u64,
     small: u64,
     leader: Option<u64>,
+    /// The leader, while it waits for its client to send or read.
+    awaiting_client: Option<u64>,
     /// Since when this leader has kept others waiting.
     blocked_since: Option<Duration>,
 }
@@ -91,7 +93,14 @@ pub(crate) struct Reservations {
 impl Reservations {
     pub(crate) const fn new() -> Self {
         let queues = [const {
-            Queue { waiting: BTreeMap::new(), size: 0, small: 0, leader: None, blocked_since: None }
+            Queue {
+                waiting: BTreeMap::new(),
+                size: 0,
+                small: 0,
+                leader: None,
+                awaiting_client: None,
+                blocked_since: None,
+            }
         }; _];
         let table = Table {
             last_id: 0,
@@ -178,10 +187,10 @@ impl<P: Process> Budget<P> {
                 size <= SMALL && table.queues[lane].small + more <= self.share(Share::SmallRequests) as u64;
             if !fits_as_small && !self.fits(table, lane, more) {
                 let others = table.queues[lane].size - table.size_of(Some(id));
-                let is_client = lane <= Lane::Forwarded as usize;
-                if table.queues[lane].leader.is_none()
-                    || (is_client && others <= self.share(Share::Clients) as u64)
-                {
+                let is_within_share =
+                    lane <= Lane::Forwarded as usize && others <= self.share(Share::Clients) as u64;
+                let Queue { leader, awaiting_client, .. } = table.queues[lane];
+                if leader.is_none() || (is_within_share && leader == awaiting_client) {
                     table.set_leader(lane, Some(id));
                 } else if size > SMALL {
                     // It will lead in its turn, whatever smaller ones take meanwhile.
@@ -257,6 +266,7 @@ impl<P: Process> Reservation<'_, P> {
         let table = &mut *budget.reservations.table.lock();
         table.wakers.remove(&id);
         table.unmet.remove(&id);
+        table.queues[lane].awaiting_client.take_if(|&mut other| other == id);
         if table.queues[lane].leader == Some(id) || asked.size <= table.size_of(Some(id)) {
             budget.reservations.set(table, lane, id, asked);
         } else {
@@ -282,7 +292,12 @@ impl<P: Process> Reservation<'_, P> {
             // Other requests end, and a replica's primary evicts. A blocked thread may be holding up either.
             let controller = budget.controller();
             let has_primary = controller.data == DataState::Loading && budget.limits().evicts;
-            let expects_help = self.lane != Lane::Running && (table.entries.len() > 1 || has_primary);
+            let may_get_help = if controller.process == ProcessState::Exhausted {
+                has_primary && more >= LARGE as u64
+            } else {
+                has_primary || table.entries.len() > 1
+            };
+            let expects_help = may_get_help && self.lane != Lane::Running;
             if controller.is_paused && more >= LARGE as u64 {
                 // Eviction goes on after the pause, and a blocked thread has a timeout of its own.
                 self.unmet_since = Some(now);
@@ -332,7 +347,20 @@ impl<P: Process> Reservation<'_, P> {
         } else if table.queues[lane].leader.is_none() && !budget.fits(table, lane, 0) {
             table.set_leader(lane, Some(id));
         }
-        budget.admit_waiting(table, lane);
+        self.await_client_in(table);
+    }
+
+    /// The request waits for its client until it asks for more.
+    pub fn await_client(&mut self) {
+        self.await_client_in(&mut self.budget.reservations.table.lock());
+    }
+
+    fn await_client_in(&self, table: &mut Table) {
+        let queue = &mut table.queues[self.lane as usize];
+        if queue.leader == Some(self.id) {
+            queue.awaiting_client = queue.leader;
+        }
+        self.budget.admit_waiting(table, self.lane as usize);
     }
 }
 

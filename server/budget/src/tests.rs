@@ -189,6 +189,7 @@ impl<'m> Request<'m> {
             self.model.replace(Account::Buffers, 0, more);
             self.model.allocate(more);
             self.held += more;
+            self.reservation.await_client();
         }
         admission
     }

@@ -109,6 +109,16 @@ impl Client {
         }
     }
 
+    /// The same for a buffer that the client has yet to fill.
+    pub(crate) fn spend_on_input(&self, bytes: usize) {
+        if self.has_reservation() {
+            self.request(|request| {
+                request.reservation.spend(bytes as u64);
+                request.reservation.await_client();
+            });
+        }
+    }
+
     /// Notes the size of forwarded replies. Returns the largest since [`Self::settle`].
     pub(crate) fn note_received(&self, bytes: usize) -> usize {
         self.request(|request| {

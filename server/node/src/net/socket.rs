@@ -522,7 +522,7 @@ impl<'a> Socket<'a> {
         if !is_free && growth >= headroom::LARGE {
             return Poll::Ready(Err(self.disconnect(Limit::ProcessMemory)));
         }
-        self.client.spend(growth);
+        self.client.spend_on_input(growth);
         if self.client.has_reservation() && self.client.is_proxied() {
             // A forwarded reply may have been waiting with the same reservation.
             cx.waker().wake_by_ref();

@@ -152,6 +152,8 @@ impl Applier {
     }
 
     /// Applies records that begin there, now or behind those that wait. What does not fit ends the process.
+    // The instruction check counts it by name.
+    #[inline(never)]
     pub(super) fn apply(&self, start: ReplicationOffset, mut records: Bytes) {
         let (busy, queued) = {
             let waiting = self.queue.waiting.lock();
