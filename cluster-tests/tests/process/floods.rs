@@ -173,7 +173,7 @@ fn names(server: &Server, setup: &[&str], command: &str) -> Vec<Connection> {
         });
         for batch in 0..5_000 {
             let names = String::from_iter((0..100).map(|name| format!(" name:{batch}:{name}")));
-            if write!(stream, "{}", format!("{command}{names}\r\n")).is_err() {
+            if stream.write_all(format!("{command}{names}\r\n").as_bytes()).is_err() {
                 return;
             }
         }

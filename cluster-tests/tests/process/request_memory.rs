@@ -258,6 +258,43 @@ fn a_client_that_pauses_within_its_share_delays_nobody() {
 }
 
 #[test]
+fn an_upload_that_pauses_delays_others_only_beyond_its_share_and_until_it_is_dropped() {
+    simulate!();
+    let server = full_cache(&[]);
+    fill(&server, "key:");
+    for (len, seconds) in [(12_000_000, 2), (30_000_000, 6)] {
+        let mut uploader = server.connect();
+        uploader.send(format!("*3\r\n$3\r\nSET\r\n$5\r\nvideo\r\n${len}\r\n{}", "v".repeat(len / 4)));
+        eventually("it has its buffer", || server.number("mem_buffers") >= len as u64);
+        let began = std::time::Instant::now();
+        store(&server, "page", 0..1, 3 << 20);
+        assert!(began.elapsed() < Duration::from_secs(seconds), "{:?} of simulated time", began.elapsed());
+        if len as u64 <= LIMIT / 8 {
+            uploader.check(format!("{}\r\n", "v".repeat(len - len / 4)), "+OK\r\n");
+        }
+    }
+    assert_within_limit(&server);
+}
+
+#[test]
+fn a_large_pop_evicts_for_its_reply_alone() {
+    simulate!();
+    for (add, pop) in [("SADD large", "SPOP"), ("ZADD large 0", "ZPOPMIN")] {
+        let server = full_cache(&[]);
+        fill(&server, "key:");
+        let mut client = server.connect();
+        let request = |member| Vec::from_iter(format!("{add} {member:01000}").split(' ').map(str::to_owned));
+        for batch in Vec::from_iter((0..32_000).map(request)).chunks(100) {
+            client.run_pipeline(batch);
+        }
+        let evicted = server.number("evicted_keys");
+        assert!(elements(&client.run(&format!("{pop} large 30000"))) >= 30_000);
+        assert!(server.number("evicted_keys") - evicted < 45_000, "{pop}");
+        assert_within_limit(&server);
+    }
+}
+
+#[test]
 fn a_cache_without_active_defragmentation_compacts_instead_of_evicting_its_keys() {
     simulate!();
     let server = full_cache(&["--activedefrag", "no"]);

@@ -240,9 +240,10 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         thread: &mut impl Thread,
     ) -> bool {
         let budget = self.budget;
-        let (held, timeout) = match on_shortage {
-            OnShortage::Wait(timeout) => (0, timeout),
-            _ => (self.growth(thread) as u64, BLOCK_TIMEOUT),
+        let (held, timeout) = if let OnShortage::Wait(timeout) = on_shortage {
+            (0, timeout)
+        } else {
+            (self.growth(thread) as u64, BLOCK_TIMEOUT)
         };
         let began = thread.now();
         let mut last_progress = began;
@@ -294,6 +295,8 @@ impl<'b, P: Process> RequestMemory<'b, P> {
 
     /// Whether a write should fail before it begins, because a later attempt can have the bytes that it is going to need.
     pub fn must_wait_for(&mut self, bytes: usize, thread: &mut impl Thread) -> bool {
+        // One that needs more frees memory as it goes, or overdraws the rest.
+        let bytes = bytes.min(self.budget.share(Share::Request));
         let Err(shortage) = self.reserve(bytes, OnShortage::Retry, thread) else { return false };
         let is_worthwhile = !self.has_blocked_in_vain && self.next_demand(shortage, None).is_some();
         self.shortage.take_if(|_| !is_worthwhile);

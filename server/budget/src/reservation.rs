@@ -178,6 +178,22 @@ impl<P: Process> Budget<P> {
             || all <= self.spare() / 2
     }
 
+    /// Has the leader give up the memory for its copies, if it waits for its client and the others then leave `next` its turn.
+    fn suspend_leader(&self, table: &mut Table, lane: usize, next: u64) -> bool {
+        let Queue { leader, awaiting_client, size: all, .. } = table.queues[lane];
+        let Some(id) = leader.filter(|_| leader == awaiting_client && lane <= Lane::Forwarded as usize)
+        else {
+            return false;
+        };
+        let Some(&Entry { size, wanted }) = table.entries.get(&id) else { return false };
+        let others = all.saturating_sub(wanted + table.size_of(Some(next)));
+        let is_within_share = id != next && others <= self.share(Share::Clients) as u64;
+        if is_within_share {
+            self.reservations.set(table, lane, id, Entry { size: size.saturating_sub(wanted), wanted: 0 });
+        }
+        is_within_share
+    }
+
     fn admit_waiting(&self, table: &mut Table, lane: usize) {
         let mut next = 0;
         while let Some((&id, &Entry { size, wanted })) = table.queues[lane].waiting.range(next..).next() {
@@ -186,11 +202,7 @@ impl<P: Process> Budget<P> {
             let fits_as_small =
                 size <= SMALL && table.queues[lane].small + more <= self.share(Share::SmallRequests) as u64;
             if !fits_as_small && !self.fits(table, lane, more) {
-                let others = table.queues[lane].size - table.size_of(Some(id));
-                let is_within_share =
-                    lane <= Lane::Forwarded as usize && others <= self.share(Share::Clients) as u64;
-                let Queue { leader, awaiting_client, .. } = table.queues[lane];
-                if leader.is_none() || (is_within_share && leader == awaiting_client) {
+                if table.queues[lane].leader.is_none() || self.suspend_leader(table, lane, id) {
                     table.set_leader(lane, Some(id));
                 } else if size > SMALL {
                     // It will lead in its turn, whatever smaller ones take meanwhile.

@@ -52,6 +52,11 @@ pub(crate) fn announce(cx: &Context<'_>, most: usize, exact: impl Fn() -> usize)
     if most >= LARGE && cx.sink().must_wait_for(most, &exact) { Err(shortage(cx)) } else { Ok(()) }
 }
 
+/// How often a popped member is copied: into the reply, and into a record if anybody reads those.
+pub(super) fn copies_of_member(cx: &Context<'_>) -> usize {
+    1 + usize::from(cx.sink().reads_values())
+}
+
 /// About how long a reply with these elements is.
 pub(super) fn reply_bytes<'a>(elements: impl Iterator<Item = Item<'a>>) -> usize {
     elements.map(|element| element.packed_len() + PER_REPLY_ELEMENT).sum()

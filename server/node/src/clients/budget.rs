@@ -114,7 +114,8 @@ impl Budget {
         }
         for (bytes, client) in candidates.iter().rev() {
             if !client.is_killed() && client.is_stalled(now) {
-                stalled += *bytes as u64;
+                // The buffer of a large request has its full size from the start.
+                stalled += (bytes + client.account.lock().get(Buffer::InputSpare)) as u64;
                 if stalled > share {
                     client.disconnect(Limit::ProcessMemory);
                 }

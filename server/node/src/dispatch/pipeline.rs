@@ -41,7 +41,7 @@ pub(crate) enum Turn {
     /// The replies should be written before the rest runs.
     Flush,
     /// A command has to wait for something; the rest comes after it.
-    Wait(Deferred),
+    Wait(Box<Deferred>),
     /// The connection is to be closed once the replies are written.
     Close,
 }
@@ -194,7 +194,7 @@ impl Batch<'_> {
                 }
                 Flow::Done => continue,
                 Flow::Close => Turn::Close,
-                Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(self.defer(args)),
+                Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(Box::new(self.defer(args))),
             };
             self.account().span(span, window, buffer);
             return Some(turn);
@@ -236,7 +236,7 @@ impl Batch<'_> {
             wait::yield_to_deferred(&self.env.thread.node, began);
         }
         match flow {
-            Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(self.defer(args)),
+            Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(Box::new(self.defer(args))),
             flow @ (Flow::Done | Flow::Close) => {
                 self.session.wait.progress = None;
                 self.session.forwarded.stamped.note_reply(replies, begin);

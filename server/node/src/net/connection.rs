@@ -52,6 +52,8 @@ use crate::telemetry::totals::Total;
 use crate::transport::pipe::Pipe;
 use crate::transport::stream::{Accepted, Stream};
 
+const PIECES_PER_TURN: usize = 16;
+
 struct Connection<'a> {
     thread: &'a Thread,
     /// Absent outside a cluster, and for a forwarded client.
@@ -206,6 +208,9 @@ impl<'a> Connection<'a> {
             }
             let is_corked = self.socket.input.len() > 0 && self.cork();
             self.send()?;
+            if self.session.client.is_pushed() {
+                self.send_more_pushes()?;
+            }
             if !self.socket.is_flushed() && !is_corked {
                 if !self.session.auth.authenticated() {
                     return Err(self.socket.disconnect(Limit::OutputBuffer));
@@ -282,7 +287,7 @@ impl<'a> Connection<'a> {
                     yield_now().await;
                     return Ok(());
                 }
-                Turn::Wait(request) => match Box::pin(self.wait(request)).await? {
+                Turn::Wait(request) => match Box::pin(self.wait(*request)).await? {
                     Resume::Retry(request) => Box::pin(self.run_again(request)).await?,
                     Resume::Turn(turn) => turn,
                 },
@@ -394,6 +399,18 @@ impl<'a> Connection<'a> {
             self.session.client.set_pending_output(0);
         }
         sent
+    }
+
+    /// Pushes are taken in short pieces, because what the socket refuses is a copy. A reader that keeps up gets several in a turn.
+    #[cold]
+    fn send_more_pushes(&mut self) -> Result<(), Closed> {
+        for _ in 0..PIECES_PER_TURN {
+            if !self.socket.is_flushed() || !self.session.client.is_pushed() {
+                break;
+            }
+            self.send()?;
+        }
+        Ok(())
     }
 
     /// Sends replies that are no turn's, and what was pushed meanwhile.

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::base::notice::Classes;
 use crate::base::rng::Rng;
-use crate::command::allocation::{PER_REPLY_ELEMENT, announce};
+use crate::command::allocation::{PER_REPLY_ELEMENT, announce, copies_of_member};
 use crate::command::args::count;
 use crate::command::random::{self, Drawn};
 use crate::command::{CommandError, Handled, elements};
@@ -32,10 +32,10 @@ pub(in crate::command) fn spop(
     let mut rng = Rng::new(cx.rng.next_u64());
     let popped = slots.modify(cx, key, |set: &mut Set, emitter| {
         let count = wanted.unwrap_or(1).min(set.len());
-        // Each member is copied into the reply and into a record.
-        let copies = |bytes| 2 * (bytes + count * PER_REPLY_ELEMENT);
         let bytes = set.memory_bytes();
-        announce(emitter.context(), copies(bytes), || copies(count * (bytes / set.len())))?;
+        announce(emitter.context(), 2 * (bytes + count * PER_REPLY_ELEMENT), || {
+            copies_of_member(emitter.context()) * count * (bytes / set.len() + PER_REPLY_ELEMENT)
+        })?;
         if wanted.is_some() {
             reply.set(count);
         }

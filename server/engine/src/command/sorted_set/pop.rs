@@ -6,7 +6,7 @@
 
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
-use super::super::allocation::{PER_ELEMENT, announce, reply_bytes};
+use super::super::allocation::{PER_ELEMENT, announce, copies_of_member, reply_bytes};
 use super::super::args::{self, MultiPop};
 use super::super::{CommandError, Handled, elements};
 use crate::base::notice::Classes;
@@ -37,7 +37,6 @@ impl Pop {
         Ok(false)
     }
 
-    /// Each member is copied into the reply and into a record.
     fn announce(self, set: &SortedSet, cx: &Context<'_>) -> Handled {
         let count = self.count.min(set.len());
         let ranks = match self.from {
@@ -46,7 +45,7 @@ impl Pop {
         };
         let scores = count * PER_ELEMENT;
         announce(cx, 2 * set.memory_bytes() + scores, || {
-            2 * reply_bytes(set.range(ranks.clone()).map(|(member, _)| member)) + scores
+            copies_of_member(cx) * reply_bytes(set.range(ranks.clone()).map(|(member, _)| member)) + scores
         })
     }
 

@@ -92,6 +92,7 @@ fn part(node: &Node, session: &mut Session, view: &View, spec: &CommandSpec, arg
 /// What a command changes, if it can be one of several.
 fn planned(command: NodeCommand, view: &View, args: Args<'_>) -> Result<Option<TopologyChange>, Refusal> {
     let (words, node) = (args.skip(2), view.me);
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is refused")]
     Ok(Some(match command {
         NodeCommand::ClusterAddSlots => TopologyChange::AddSlots { node, ranges: words::slots(words)? },
         NodeCommand::ClusterAddSlotsRange => {

@@ -125,7 +125,7 @@ pub(in crate::dispatch) fn must_wait(
     if BUDGET.has_load(Load::Overfull) && may_force_reply(spec, args) && !session.client.has_reservation() {
         return true;
     }
-    let may_push = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE).union(Flags::DENYOOM));
+    let may_push = flags.intersects(Flags::MAY_REPLICATE.union(Flags::DENYOOM));
     if may_push && BUDGET.has_many_pushes() && !headroom::request(|memory| memory.has_waited()) {
         return true;
     }

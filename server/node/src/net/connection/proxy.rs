@@ -92,7 +92,7 @@ impl Connection<'_> {
                 return Ok(Exit::Move(Some(Box::new(forwarder.detach()))));
             }
             match turn {
-                Turn::Wait(request) => match Box::pin(self.wait(request)).await? {
+                Turn::Wait(request) => match Box::pin(self.wait(*request)).await? {
                     Resume::Retry(request) => postponed = Some(request),
                     Resume::Turn(turn) => self.after(turn).await?,
                 },
