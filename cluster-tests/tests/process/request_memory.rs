@@ -154,6 +154,17 @@ fn a_node_full_of_keys_without_expiry_is_read_under_a_volatile_policy() {
 }
 
 #[test]
+fn a_script_that_is_too_large_leaves_the_reserve_to_others() {
+    simulate!();
+    let server = full_cache(&["--maxmemory-policy", "noeviction"]);
+    push(&server, "log", 9_000);
+    fill(&server, "key:");
+    let error = server.error("EVAL_RO return(redis.call('LRANGE',KEYS[1],0,-1)) 1 log");
+    assert!(error.contains("not enough memory"), "{error}");
+    assert_eq!(elements(&server.connect().run("LRANGE log 0 -1")), 9_000);
+}
+
+#[test]
 fn a_volatile_policy_evicts_all_that_it_may_before_it_refuses_a_write() {
     simulate!();
     let server = full_cache(&["--maxmemory-policy", "volatile-lru"]);
@@ -274,6 +285,25 @@ fn an_upload_that_pauses_delays_others_only_beyond_its_share_and_until_it_is_dro
         }
     }
     assert_within_limit(&server);
+}
+
+#[test]
+fn a_waiting_read_keeps_its_key_although_that_is_the_next_to_go() {
+    simulate!();
+    let server = full_cache(&["--maxmemory-policy", "volatile-ttl", "--maxmemory-samples", "64"]);
+    push(&server, "log", 8_000);
+    server.run("EXPIRE log 1000");
+    let mut client = server.connect();
+    let value = "v".repeat(100_000);
+    for key in 0.. {
+        if server.number("mem_data") + 500_000 > server.number("mem_data_limit") {
+            break;
+        }
+        client.run_words(&["SET", &key.to_string(), &value, "EX", "100000"]);
+    }
+    server.run("CONFIG RESETSTAT");
+    assert_eq!(elements(&client.run("LRANGE log 0 -1")), 8_000);
+    assert!(server.number("evicted_keys") > 0);
 }
 
 #[test]

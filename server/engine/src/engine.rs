@@ -12,6 +12,7 @@ pub(crate) mod observer;
 mod random;
 pub(crate) mod report;
 pub(crate) mod snapshot;
+pub(crate) mod spared;
 pub(crate) mod standstill;
 
 use std::ops::Range;
@@ -107,6 +108,7 @@ pub struct Engine {
     attending: AtomicU64,
     /// The database and slot at which [`Self::count_memory`] goes on.
     pub(crate) uncounted: Mutex<Option<(usize, usize)>>,
+    pub(crate) spared: spared::Spared,
     catalog: Catalog,
 }
 
@@ -129,6 +131,7 @@ impl Engine {
             swapping: RwLock::default(),
             attending: AtomicU64::new(0),
             uncounted: Mutex::default(),
+            spared: spared::Spared::default(),
             catalog: Catalog::default(),
         }
     }

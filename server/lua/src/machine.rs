@@ -320,6 +320,11 @@ impl Drop for Machine {
 }
 
 impl Exchange {
+    /// Whether an error has left a large reply behind.
+    pub(crate) fn has_large_reply(&self) -> bool {
+        self.reply.borrow().capacity() > BUFFER_KEPT
+    }
+
     /// Gives back the memory of a large command or reply.
     pub(crate) fn shrink(&self) {
         self.args.borrow_mut().clear(BUFFER_KEPT);

@@ -387,7 +387,7 @@ impl Vm {
     pub fn tidy(&mut self) -> bool {
         // Garbage displaces keys, but a collection takes as long as the live heap is large.
         let garbage_max = self.floor.clamp(self.limit / 64, self.limit / 8).min(LEFT_MAX);
-        let is_due = self.memory() > self.floor + garbage_max;
+        let is_due = self.memory() > self.floor + garbage_max || self.exchange.has_large_reply();
         if is_due {
             self.exchange.shrink();
             self.collect();

@@ -101,6 +101,11 @@ impl Client {
         must_wait
     }
 
+    /// Whether its request waits for other requests, and not yet for memory.
+    pub(crate) fn is_queued_for_memory(&self) -> bool {
+        self.reserved.request.lock().as_ref().is_some_and(|request| request.reservation.is_queued())
+    }
+
     /// The request allocates so many of its reserved bytes.
     #[inline]
     pub(crate) fn spend(&self, bytes: usize) {

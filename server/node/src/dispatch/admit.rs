@@ -263,11 +263,9 @@ pub(super) fn check_limits(
         (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
         _ => spec.flags,
     };
-    let (db, is_queued) = (session.db, queue.is_some() && !ends_transaction(spec));
+    let db = session.db;
     let room = match side.has_database_rules() {
-        false if is_queued || flags.contains(Flags::DENYOOM) => {
-            eviction::make_room(env, session, side, db, command.args)
-        }
+        false if flags.contains(Flags::DENYOOM) => eviction::make_room(env, session, side, db, command.args),
         true if queue.is_none() => eviction::make_room_for(env, session, side, db, spec, command.args),
         // A transaction may select other databases, so it is checked as a whole.
         true if spec.handler == Handler::Transaction(TransactionCommand::Exec) => {

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use nuthatch_budget::{Demand, Load};
 use nuthatch_engine::Evicted;
+use nuthatch_proto::internal::command_table::{keys, lookup};
+use nuthatch_proto::resp::Args;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::eviction::{FREED_AT_ONCE, owns_data};
 use super::expiry::{evict_some, may_evict_now};
 use super::thread::{EngineSide, Thread};
-use crate::clients::Client;
+use crate::admin::resolve::resolve;
 use crate::effects::tap::Tap;
+use crate::state::session::Session;
 use crate::sys::headroom::RequestMemory;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{allocator, clock, headroom};
@@ -25,6 +28,9 @@ const STEP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How many keys a blocked thread evicts before it looks whether it can go on.
 const BLOCKED_ROUND: usize = 1024;
+
+/// How many keys of a waiting request eviction spares.
+const SPARED_MAX: usize = 64;
 
 /// Evicts for reservations. Runs on every IO thread.
 pub(crate) async fn serve_demand(thread: Rc<Thread>) {
@@ -49,7 +55,7 @@ async fn evict_excess(thread: &Thread) {
 }
 
 /// Waits until a deferred request has its reservation, or else for the controller's next step.
-pub(crate) async fn wait(thread: &Thread, client: &Client, request: &mut RequestMemory) {
+pub(crate) async fn wait(thread: &Thread, session: &Session, args: Args<'_>, request: &mut RequestMemory) {
     // A wait for the disk would keep the controller spinning.
     if thread.node.snapshots.is_congested() || thread.node.snapshots.is_freeing() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -66,10 +72,27 @@ pub(crate) async fn wait(thread: &Thread, client: &Client, request: &mut Request
         let _ = timeout(STEP_TIMEOUT, stepped).await;
     }
     if let Demand::Asked(bytes) | Demand::Granted(bytes) = demand {
-        let is_free = poll_fn(|cx| client.poll_reserve(cx.waker(), bytes, 0)).await;
+        let mut spared = Vec::new();
+        let is_free = poll_fn(|cx| {
+            let poll = session.client.poll_reserve(cx.waker(), bytes, 0);
+            // The keys of all queued requests could be the whole cache.
+            if poll.is_pending() && spared.is_empty() && !session.client.is_queued_for_memory() {
+                spared.extend(named_keys(session, args).map(|key| thread.node.engine.spare(key)));
+            }
+            poll
+        })
+        .await;
         demand = if is_free { Demand::Granted(bytes) } else { Demand::Refused };
     }
     request.set_demand(demand, clock::since_epoch());
+}
+
+/// The first keys of a request, or of its transaction.
+fn named_keys<'a>(session: &'a Session, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> {
+    let own = resolve(args.get(0).and_then(lookup), args).ok().map(|spec| (spec, args));
+    let queued = session.multi.queue.iter().flat_map(|queue| queue.requests());
+    let keys_of = |(spec, args)| keys(spec, args).into_iter().flatten().map(move |key| Args::at(args, key));
+    own.into_iter().chain(queued).flat_map(keys_of).take(SPARED_MAX)
 }
 
 /// Evicts in the middle of a request, under its execution guard. With effects of its own it acts like another thread, so replicas

@@ -62,8 +62,9 @@ impl Chart {
     }
 
     #[inline]
-    pub(super) fn spares(&self, slot: &SlotData, key: &[u8], hash: u64) -> bool {
-        self.in_use.as_ref().is_some_and(|in_use| in_use.contains(slot, key, hash))
+    pub(super) fn spares(&self, engine: &Engine, slot: &SlotData, key: &[u8], hash: u64) -> bool {
+        engine.spared.contains(hash)
+            || self.in_use.as_ref().is_some_and(|in_use| in_use.contains(slot, key, hash))
     }
 
     /// Locks a slot, unless it is busy.

@@ -164,7 +164,7 @@ impl Engine {
                 key = Some(Key::from_slice(entry.key()));
             }
         });
-        key.filter(|key| slot.gate == Gate::Open && !chart.spares(&slot, key, candidate.hash))
+        key.filter(|key| slot.gate == Gate::Open && !chart.spares(self, &slot, key, candidate.hash))
     }
 
     /// Replaces the chart's candidates.
@@ -199,7 +199,7 @@ impl Engine {
                         Some(_) | None => ranker.rank(self, place.db, entry, usage, cx.now),
                     };
                     let hash = self.hash().of(entry.key());
-                    if chart.spares(&slot, entry.key(), hash) {
+                    if chart.spares(self, &slot, entry.key(), hash) {
                         return;
                     }
                     chart.candidates.push(Candidate {

@@ -177,7 +177,7 @@ async fn meet(
         Condition::Forwarded => {}
         Condition::Unpaused => pause::wait(&node.pause, &node.scripts, session, args).await,
         Condition::Position => freshness::wait(node, session).await,
-        Condition::Memory => memory::wait(thread, &session.client, &mut request.memory).await,
+        Condition::Memory => memory::wait(thread, session, args, &mut request.memory).await,
         Condition::Unblocked(blocker) => {
             if let Blocker::Conflict(_) = blocker {
                 session.wait.conflicts = session.wait.conflicts.saturating_add(1);
