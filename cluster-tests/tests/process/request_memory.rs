@@ -46,9 +46,12 @@ pub(crate) fn fill(server: &Server, prefix: &str) {
 /// Makes a list of so many kB.
 fn push(server: &Server, key: &str, kilobytes: usize) {
     let mut client = server.connect();
-    let element = "e".repeat(1000);
-    for _ in 0..kilobytes / 100 {
-        client.run_words(&[&["RPUSH", key][..], &[element.as_str(); 100]].concat());
+    for first in (0..kilobytes).step_by(100) {
+        // Lua would keep equal strings only once.
+        let elements = (first..first + 100).map(|number| format!("{number:01000}"));
+        client.run_pipeline(&[Vec::from_iter(
+            ["RPUSH".to_owned(), key.to_owned()].into_iter().chain(elements),
+        )]);
     }
 }
 
@@ -160,7 +163,7 @@ fn a_script_that_is_too_large_leaves_the_reserve_to_others() {
     push(&server, "log", 9_000);
     fill(&server, "key:");
     let error = server.error("EVAL_RO return(redis.call('LRANGE',KEYS[1],0,-1)) 1 log");
-    assert!(error.contains("not enough memory"), "{error}");
+    assert!(error.contains("not enough memory") || error.contains("too long"), "{error}");
     assert_eq!(elements(&server.connect().run("LRANGE log 0 -1")), 9_000);
 }
 

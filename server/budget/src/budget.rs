@@ -21,6 +21,11 @@ const PINNED_MAX: u64 = 1024 * MIB;
 /// How long the demand of a replica holds. It repeats it at least once a second.
 const REPLICA_DEMAND_LIFETIME: Duration = Duration::from_millis(1500);
 
+/// For how long writers wait before eviction's own events count as a flood.
+const FLOOD_TIMEOUT: Duration = Duration::from_millis(500);
+
+const PUBLISHER_DELAY_MAX: Duration = Duration::from_millis(20);
+
 /// What a budget needs to know of its process, in bytes.
 pub trait Process {
     /// The blocks in use.
@@ -368,13 +373,20 @@ impl<P: Process> Budget<P> {
     /// A node that cannot evict has only its reserve for them.
     #[inline]
     fn share_of_queues(&self) -> u64 {
-        (self.share(Share::Queues) as u64).saturating_sub(self.plan.reserve.get())
+        self.share(if self.plan.reserve.get() > 0 { Share::Clients } else { Share::Queues }) as u64
     }
 
     /// Whether clients have so many messages to read that publishers should slow down.
     #[inline]
     pub fn has_many_pushes(&self) -> bool {
-        self.excess(self.get(Account::Pushes), self.share_of_queues() / 2) > 0
+        self.excess(self.get(Account::Pushes), self.share_of_queues() / 4 * 3) > 0
+    }
+
+    /// How long a publisher waits then. It grows as the queues near their share, so that a reader outlasts a short stall.
+    pub fn publisher_delay(&self) -> Duration {
+        let quarter = (self.share_of_queues() / 4).max(1);
+        let excess = self.excess(self.get(Account::Pushes), 3 * quarter);
+        PUBLISHER_DELAY_MAX.mul_f64(excess.min(quarter) as f64 / quarter as f64)
     }
 
     /// By how much pushes and registrations exceed their share.
@@ -385,9 +397,14 @@ impl<P: Process> Budget<P> {
 
     /// Whether messages pile up from a source that cannot slow down: a script, or eviction itself, whose events may exceed its keys.
     pub fn is_flooded(&self) -> bool {
-        let has_many = self.get(Account::Pushes) > self.share(Share::SmallRequests) as u64;
-        (has_many && self.footprint() > self.plan.ceiling.get())
-            || self.excess_of_queues() > self.share(Share::SmallRequests) as u64
+        let least = self.share(Share::SmallRequests) as u64;
+        if self.get(Account::Pushes) <= least {
+            return false;
+        }
+        self.measure_if_due();
+        let holds_up_writers =
+            self.footprint() > self.plan.gate.get() && self.controller().closed_for > FLOOD_TIMEOUT;
+        holds_up_writers || self.resident.get() > self.plan.ceiling.get() || self.excess_of_queues() > least
     }
 
     /// Whether a queue whose writer cannot wait holds so much that it is dropped, even if it is a replica's.

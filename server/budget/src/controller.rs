@@ -188,8 +188,9 @@ pub(crate) struct Controller {
     /// When memory was last freed or plentiful, and how long ago that was.
     progressed_at: Duration,
     stalled_for: Duration,
-    /// Since when the process has been above the gate.
+    /// Since when the process has been above the gate, and for how long.
     closed_since: Option<Duration>,
+    pub(crate) closed_for: Duration,
     /// Whether requests should wait through a stall, which eviction may yet resolve.
     pub(crate) may_recover: bool,
     /// A pause of writes keeps a cache from evicting.
@@ -210,6 +211,7 @@ impl Controller {
         progressed_at: Duration::ZERO,
         stalled_for: Duration::ZERO,
         closed_since: None,
+        closed_for: Duration::ZERO,
         may_recover: false,
         is_paused: false,
     };
@@ -253,10 +255,11 @@ impl Controller {
         self.may_recover = usage.can_evict;
         self.is_paused = report.is_paused && limits.evicts;
         self.closed_since = (footprint > marks.gate).then(|| self.closed_since.unwrap_or(report.now));
+        self.closed_for = report.now.saturating_sub(self.closed_since.unwrap_or(report.now));
 
         let may_wait = usage.can_evict || (limits.evicts && !report.is_loading && usage.reserved > 0);
         let stalled = match self.closed_since {
-            Some(since) if !may_wait || report.now > since + REFUSAL_TIMEOUT => Exhausted,
+            Some(_) if !may_wait || self.closed_for > REFUSAL_TIMEOUT => Exhausted,
             Some(_) | None => Tight,
         };
         self.process = match (self.process, event) {

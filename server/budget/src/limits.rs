@@ -94,7 +94,8 @@ impl Share {
             / match self {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request => 3,
-                Self::Own | Self::Queues | Self::Cursors => 4,
+                Self::Own | Self::Cursors => 4,
+                Self::Queues => 6,
                 Self::Clients | Self::DelayedHistory | Self::Scripts => 8,
                 Self::Read => 10,
                 Self::Tracking => 16,

@@ -100,7 +100,10 @@ impl Budget {
         self.active.store(unevictable + used, Relaxed);
         candidates.sort_unstable_by_key(|&(bytes, _)| Reverse(bytes));
         let now = clock::now();
-        let share = if BUDGET.has_queued_clients() {
+        let share = if BUDGET.has_many_pushes() {
+            // Publishers would soon slow down again.
+            BUDGET.share(Share::Clients) as u64 / 2
+        } else if BUDGET.has_queued_clients() {
             BUDGET.share(Share::Clients) as u64
         } else {
             BUDGET.client_limit()

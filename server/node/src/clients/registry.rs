@@ -230,7 +230,7 @@ impl Clients {
     pub(crate) fn kill_over_limit(&self) {
         self.by_id.iter().for_each(|client| client.end_if_over_limit());
         self.budget.invalidate();
-        if self.budget.may_be_exceeded() || BUDGET.has_queued_clients() {
+        if self.budget.may_be_exceeded() || BUDGET.has_queued_clients() || BUDGET.has_many_pushes() {
             self.budget.evict(self.by_id.iter().map(|client| Arc::clone(&client)));
         }
     }

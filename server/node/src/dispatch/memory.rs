@@ -56,9 +56,10 @@ async fn evict_excess(thread: &Thread) {
 
 /// Waits until a deferred request has its reservation, or else for the controller's next step.
 pub(crate) async fn wait(thread: &Thread, session: &Session, args: Args<'_>, request: &mut RequestMemory) {
-    // A wait for the disk would keep the controller spinning.
-    if thread.node.snapshots.is_congested() || thread.node.snapshots.is_freeing() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+    // A wait for the disk or for subscribers would keep the controller spinning.
+    if thread.node.snapshots.is_congested() || thread.node.snapshots.is_freeing() || BUDGET.has_many_pushes()
+    {
+        tokio::time::sleep(BUDGET.publisher_delay().max(Duration::from_millis(1))).await;
     }
     let mut demand = request.demand();
     if !matches!(demand, Demand::Asked(_)) {

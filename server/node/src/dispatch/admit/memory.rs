@@ -125,8 +125,12 @@ pub(in crate::dispatch) fn must_wait(
     if BUDGET.has_load(Load::Overfull) && may_force_reply(spec, args) && !session.client.has_reservation() {
         return true;
     }
-    let may_push = flags.intersects(Flags::MAY_REPLICATE.union(Flags::DENYOOM));
-    if may_push && BUDGET.has_many_pushes() && !headroom::request(|memory| memory.has_waited()) {
+    let may_push = || {
+        let is_observed = !side.settings.notice_classes.is_empty() || env.thread.node.monitors.any();
+        spec.flags.union(flags).contains(Flags::MAY_REPLICATE)
+            || (is_observed && flags.contains(Flags::DENYOOM))
+    };
+    if BUDGET.has_many_pushes() && may_push() && !headroom::request(|memory| memory.has_waited()) {
         return true;
     }
     if flags.contains(Flags::DENYOOM) {
