@@ -53,13 +53,14 @@ fn keys_make_room_if_the_policy_lets_them() {
 }
 
 #[test]
-fn while_there_is_no_memory_nothing_is_queued_and_no_transaction_takes_more() {
+fn while_there_is_no_memory_no_write_is_queued_and_no_transaction_takes_more() {
     let server = Server::start(&[]);
     let (mut one, mut other) = (server.connect(), server.connect());
     let (full, free) = (("CONFIG SET maxmemory 1", "+OK"), ("CONFIG SET maxmemory 0", "+OK"));
     one.talk(&[("SET a 1", "+OK"), ("MULTI", "+OK"), ("GET a", "+QUEUED")]);
     other.talk(&[full]);
-    one.talk(&[("EXEC", "*1\r\n$1\r\n1"), ("MULTI", "+OK"), ("GET a", OOM), ("DISCARD", "+OK")]);
+    one.talk(&[("EXEC", "*1\r\n$1\r\n1"), ("MULTI", "+OK"), ("GET a", "+QUEUED")]);
+    one.talk(&[("SET a 2", OOM), ("DISCARD", "+OK")]);
     other.talk(&[free]);
     one.talk(&[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("SET a 2", "+QUEUED")]);
     other.talk(&[full]);
@@ -69,7 +70,7 @@ fn while_there_is_no_memory_nothing_is_queued_and_no_transaction_takes_more() {
     one.talk(&[("MULTI", "+OK"), ("EVAL \"return redis.pcall('set', 'a', 1)\" 0", "+QUEUED")]);
     other.talk(&[full]);
     one.talk(&[("EXEC", &format!("*1\r\n{OOM}"))]);
-    one.talk(&[("MULTI", "+OK"), ("GET a", OOM)]);
+    one.talk(&[("MULTI", "+OK"), ("SET a 2", OOM)]);
     other.talk(&[free]);
     one.talk(&[
         ("SET a 3", "+QUEUED"),
