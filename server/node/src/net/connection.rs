@@ -236,7 +236,9 @@ impl<'a> Connection<'a> {
     #[cold]
     fn cork(&mut self) -> bool {
         let Scratch { replies, engine, .. } = &*self.thread.scratch.borrow();
-        self.session.auth.authenticated() && self.socket.cork(replies.len() + engine.attachments.bytes())
+        // A connection moves only after its replies are sent.
+        let may_cork = self.session.auth.authenticated() && !self.thread.shedding.is_on();
+        may_cork && self.socket.cork(replies.len() + engine.attachments.bytes())
     }
 
     #[cold]
