@@ -26,6 +26,7 @@ use crate::state::session::Session;
 use crate::sys::{clock, headroom};
 
 /// What follows a wait.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, from a boxed future")]
 pub(super) enum Resume {
     /// The request runs again.
     Retry(Deferred),
