@@ -78,6 +78,17 @@ floods! {
     },
 }
 
+#[test]
+fn loaded_scripts_may_exceed_their_share_while_memory_is_free() {
+    simulate!();
+    let server = full_cache(&[]);
+    let mut client = server.connect();
+    for number in 0..400 {
+        client.run_words(&["SCRIPT", "LOAD", &format!("return '{number}{}'", "s".repeat(100_000))]);
+    }
+    assert_eq!(server.number("number_of_cached_scripts"), 400);
+}
+
 fn check(flood: Flood) {
     let server = full_cache(&[]);
     fill(&server, "key:");

@@ -93,8 +93,8 @@ impl Share {
         bytes
             / match self {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
-                Self::Request => 3,
-                Self::Own | Self::Cursors => 4,
+                Self::Request | Self::Cursors => 3,
+                Self::Own => 4,
                 Self::Queues => 6,
                 Self::Clients | Self::DelayedHistory | Self::Scripts => 8,
                 Self::Read => 10,

@@ -110,9 +110,12 @@ pub(super) fn load(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) {
-    if !node.scripts.can_pin(args.at(2), BUDGET.share(Share::Scripts)) {
-        return reply
-            .error("OOM loaded scripts may take an eighth of memory-limit; use SCRIPT FLUSH or EVAL");
+    // Beyond their share, loaded scripts may take free memory but displace no key.
+    let is_full = BUDGET.spare() < (args.bytes() + BUDGET.share(Share::Step)) as u64 + BUDGET.buffers();
+    if is_full && !node.scripts.can_pin(args.at(2), BUDGET.share(Share::Scripts)) {
+        return reply.error(
+            "OOM loaded scripts may take an eighth of a full node's memory-limit; use SCRIPT FLUSH or EVAL",
+        );
     }
     runner.limit_heap(settings);
     match script_with_text(node, runner, args.at(2), Retention::Pinned) {
