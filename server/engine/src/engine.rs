@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, RwLock};
 
 use crate::base::work;
@@ -38,7 +38,7 @@ use crate::store::mark::OnBusy;
 use crate::store::module_tuning::ModuleTuning;
 use crate::store::reclaim::Debt;
 use crate::store::shared::KeyHash;
-use crate::store::slot::{Gate, Hashed, Place, SlotCell, SlotData};
+use crate::store::slot::{Gate, Hashed, Place, SlotData, SlotRef};
 use crate::store::table::Table;
 use crate::store::tuning::Tuning;
 use crate::store::weights::LatestCounts;
@@ -264,20 +264,39 @@ impl Engine {
         self.attending.fetch_max(number.min(u64::MAX / 2) + 1, Ordering::Relaxed);
     }
 
-    /// The slot at a place, if its database was ever used.
-    pub(crate) fn existing_slot(&self, place: Place) -> Option<&SlotCell> {
-        self.databases.existing(place.db).map(|database| &database.slots[place.slot.index()])
-    }
-
-    /// The slots of a database, if it was ever used.
-    pub(crate) fn existing_slots(&self, db: usize) -> Option<&[SlotCell]> {
-        self.databases.existing(db).map(|database| &*database.slots)
+    /// The slot at a place, unless it is empty and not allocated.
+    #[inline]
+    pub(crate) fn existing_slot(&self, place: Place) -> Option<SlotRef<'_>> {
+        self.databases.existing_slot(place)
     }
 
     /// The slot at a place.
     #[inline]
-    pub(crate) fn slot(&self, place: Place) -> &SlotCell {
-        self.databases.slot(place.db, place.slot)
+    pub(crate) fn slot(&self, place: Place) -> SlotRef<'_> {
+        self.databases.slot(place)
+    }
+
+    /// The databases that were ever used, in ascending order.
+    #[doc(hidden)]
+    pub fn used_databases(&self) -> impl Iterator<Item = usize> {
+        self.databases.used_from(0).map(|(db, _)| db)
+    }
+
+    /// The slots of a database that may have keys, in ascending order from one on.
+    pub(crate) fn occupied(&self, db: usize, first: usize) -> impl Iterator<Item = Slot> {
+        let dense = (db == 0).then(|| self.hash.occupied.from(first));
+        let sparse =
+            self.databases.existing(db).filter(|_| db > 0).map(|database| database.slots.from(first));
+        dense.into_iter().flatten().chain(sparse.into_iter().flatten())
+    }
+
+    /// The same for any of some databases.
+    pub(crate) fn occupied_in(&self, databases: impl IntoIterator<Item = usize>) -> Vec<Slot> {
+        let mut is_occupied = vec![false; SLOT_COUNT.into()];
+        for slot in databases.into_iter().flat_map(|db| self.occupied(db, 0)) {
+            is_occupied[slot.index()] = true;
+        }
+        Slot::all().filter(|slot| is_occupied[slot.index()]).collect()
     }
 
     /// Opens or shuts a slot in all databases. When this returns, no command runs on a slot that was shut.
@@ -342,7 +361,7 @@ impl Engine {
 
     /// The open slots of a database that may have keys, one after the other, each locked while it is looked at.
     pub(crate) fn slots(&self, db: usize) -> impl Iterator<Item = (Slot, Guard<'_>)> {
-        self.hash.occupied.from(0).filter_map(move |slot| Some((slot, self.open_slot(db, slot)?)))
+        self.occupied(db, 0).filter_map(move |slot| Some((slot, self.open_slot(db, slot)?)))
     }
 
     /// Removes all keys of databases but those in slots whose gate is shut; they are freed later.
@@ -350,7 +369,7 @@ impl Engine {
         let _step = work::Step::begin("a flush");
         // A flush runs alone, so its effects can be kept together without holding every lock.
         cx.sink().join();
-        for db in databases.filter(|&db| self.databases.existing(db).is_some()) {
+        for db in self.used_databases().filter(|db| databases.contains(db)) {
             let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
             let tables = self.slots(db).filter_map(remove).map(|removed| removed.table);
             self.hash.reclaim.tables(tables.filter(|table| table.len() > 0).collect());
@@ -358,7 +377,12 @@ impl Engine {
         }
         cx.sink().part();
         self.tell_observer(|observer| observer.all_changed());
-        self.databases.forget_empty(&self.hash.occupied);
+        for slot in self.occupied(0, 0).take_while(|_| databases.contains(&0)) {
+            let data = self.slot(Place { db: 0, slot }).lock();
+            if data.len() == 0 {
+                self.hash.occupied.forget(slot);
+            }
+        }
     }
 
     /// Removes all keys of all databases, and the indexes that are stored with them; they are freed later. To be called while no thread has a turn.
@@ -370,9 +394,8 @@ impl Engine {
     /// Removes all keys of one slot in a database, its gate open or shut. They are gone when this returns; freeing them
     /// is left to the caller, unless a running snapshot still needs them.
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
-        let database = self.databases.existing(db)?;
-        let (place, guard) = (Place { db, slot }, database.slots[slot.index()].lock());
-        flush_locked(cx, self, place, guard)
+        let place = Place { db, slot };
+        flush_locked(cx, self, place, self.existing_slot(place)?.lock())
     }
 
     /// Removes keys of a slot that somebody has seen to be past their deadline.

@@ -10,7 +10,7 @@ pub(crate) mod transaction;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
-use nuthatch_proto::internal::command_table::{DataCommand, KeyspaceCommand};
+use nuthatch_proto::internal::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -23,7 +23,7 @@ use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
 use crate::store::mark::{Cause, Conflict};
-use crate::store::slot::{Gate, Place};
+use crate::store::slot::{Gate, Place, SlotRef};
 use crate::store::touched::TouchedKey;
 
 /// Runs a command on keys. `slot` is that of its first key; the caller has checked the number of arguments against
@@ -39,8 +39,9 @@ pub fn execute(
 ) -> Result<(), Refused> {
     let first = Place { db, slot };
     let mut slots = match command::places(command, args, first, engine) {
+        None if db > 0 && engine.read_absent(cx, first, command, args, reply) => return Ok(()),
         None => {
-            let Some(guard) = engine.databases.slot(db, slot).lock_or(cx.on_busy) else {
+            let Some(guard) = engine.slot(first).lock_or(cx.on_busy) else {
                 return Err(cx.refuse(Conflict(Cause::Slot(first))));
             };
             if guard.gate == Gate::Shut {
@@ -68,6 +69,28 @@ pub fn execute(
 }
 
 impl Engine {
+    /// Answers a read of a slot that does not exist, without allocating that. Returns whether it has.
+    #[inline(never)]
+    fn read_absent(
+        &self,
+        cx: &mut Context<'_>,
+        place: Place,
+        command: DataCommand,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        let is_read = command.spec().flags.contains(Flags::READONLY);
+        let Some(empty) = is_read.then(|| self.databases.stand_in(place)).flatten() else { return false };
+        let guard = SlotRef::fixed(&empty).lock();
+        if guard.gate == Gate::Shut {
+            return false;
+        }
+        let mut slots = LockedSlots::one(self, place.db, place.slot, guard);
+        together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
+        slots.note_reads(cx);
+        true
+    }
+
     /// The same where somebody attends to keys of the slots or follows all of them: what the command changes is worked
     /// off for them.
     #[cold]

@@ -36,7 +36,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     works("maxclients", Kind::Integer(1, u32::MAX as u64), "10000", "Maximum number of connected clients."),
     works("protected-mode", Kind::Bool, "yes", "Accept only local clients and joining nodes while no password is set."),
     works("requirepass", Kind::Text, "", "Password that clients must send with AUTH. Empty: none."),
-    works("databases", Kind::Integer(1, 10_000), "16", "Number of databases. A sharded cluster uses `cluster-databases` instead.")
+    works("databases", Kind::Integer(1, 1_000_000), "16", "Number of databases. A sharded cluster uses `cluster-databases` instead.")
         .fixed(),
     works(
         "io-threads",

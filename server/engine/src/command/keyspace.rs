@@ -37,7 +37,7 @@ pub(crate) fn is_momentary(report: &Report<'_>, db: usize, command: KeyspaceComm
     match command {
         KeyspaceCommand::FlushDb | KeyspaceCommand::FlushAll => true,
         KeyspaceCommand::DbSize | KeyspaceCommand::Keys => {
-            report.engine.hash().occupied.count() <= FEW_SLOTS
+            report.engine.occupied(db, 0).nth(FEW_SLOTS).is_none()
                 && report.slots(db).map(|(_, slot)| slot.len()).sum::<usize>() <= FEW
         }
         // SWAPDB locks all slots by itself. Of the others, one call says little of the next.
@@ -120,7 +120,7 @@ impl KeysProgress {
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, Conflict> {
         let _step = work::Step::begin("KEYS");
-        let next = engine.existing_slots(db).and_then(|_| engine.hash().occupied.from(self.slot).next());
+        let next = engine.occupied(db, self.slot).next();
         let Some(slot) = next.filter(|_| !reply.is_cut()) else { return Ok(false) };
         let data = match cx.on_busy {
             OnBusy::Defer if engine.is_open(slot) => {
@@ -163,7 +163,7 @@ pub(crate) fn randomkey(
     let (now, dice, mut rng) = (cx.now, cx.rng.next_u64(), Rng::new(cx.rng.next_u64()));
     let engine = report.engine;
     let drawn = (0..SLOT_DRAWS).map_while(|_| report.random_slot(db, now, &mut rng));
-    for slot in drawn.chain(engine.hash().occupied.from(0)) {
+    for slot in drawn.chain(engine.occupied(db, 0)) {
         let Some(mut guard) = report.open_slot(db, slot) else { continue };
         if let Some(entry) = guard.random(dice, |entry| alive(entry, cx)) {
             reply.bulk(entry.key());
@@ -220,7 +220,7 @@ pub(crate) fn scan(
     let options = ScanOptions::parse(args.skip(2), Scanned::Keys)?;
     let mut page = Page::new(&options, reply);
     while !page.is_full() {
-        let Some(slot) = report.engine.hash().occupied.from(cursor.slot).next() else {
+        let Some(slot) = report.engine.occupied(db, cursor.slot).next() else {
             cursor.slot = usize::from(SLOT_COUNT);
             break;
         };

@@ -84,7 +84,7 @@ impl<'a> Documents<'a> {
     /// Counts a key as used, for eviction.
     pub fn note_use(&self, cx: &mut Context<'_>, key: &[u8]) {
         let place = Place { db: self.db, slot: Slot::of_key(key) };
-        if let Some(mut slot) = self.engine.slot(place).lock_or(self.on_busy) {
+        if let Some(mut slot) = self.engine.existing_slot(place).and_then(|slot| slot.lock_or(self.on_busy)) {
             slot.note_use(cx, self.hashed(key), place);
         }
     }

@@ -7,7 +7,7 @@ use nuthatch_proto::slot::Slot;
 
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::store::slot::{Place, SlotCell};
+use crate::store::slot::{Place, SlotRef};
 
 /// For how long a thread with other duties waits for a slot that a command has.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(2);
@@ -31,21 +31,18 @@ impl Engine {
         self.lock_each(slot, at, |cell| cell.lock_within(PATIENCE).ok_or(())).ok()
     }
 
-    fn lock_each<T, E>(
-        &self,
+    fn lock_each<'e, T, E>(
+        &'e self,
         slot: Slot,
         at: impl Fn() -> T,
-        lock: impl Fn(&SlotCell) -> Result<Guard<'_>, E>,
-    ) -> Result<(Everywhere<'_>, T), E> {
-        let existing = || {
-            let places = (0..self.databases()).map(move |db| Place { db, slot });
-            places.filter_map(|place| Some((place, self.existing_slot(place)?)))
-        };
+        lock: impl Fn(SlotRef<'e>) -> Result<Guard<'e>, E>,
+    ) -> Result<(Everywhere<'e>, T), E> {
+        let existing = || self.databases.everywhere(slot);
         loop {
             let slots: Vec<_> =
                 existing().map(|(place, cell)| Ok((place, lock(cell)?))).collect::<Result<_, E>>()?;
             let at = at();
-            // In a database that has come into being since, something may have happened before that moment.
+            // In a slot that has been allocated since, something may have happened before that moment.
             if existing().count() == slots.len() {
                 return Ok((slots, at));
             }

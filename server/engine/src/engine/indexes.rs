@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::slot::Slot;
 use nuthatch_search::{Definitions, Error, Extent, Growth, Halt, Index, KeyType, Schema};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -16,7 +15,6 @@ use crate::format::foreign_search::ForeignSearch;
 use crate::format::rdb::file::LoadError;
 use crate::store::indexes::{List, has_own_marks, take_own_marks};
 use crate::store::meter::Hooks;
-use crate::store::slot::Place;
 use crate::value::json::Path;
 
 /// The most keys that a writer refreshes at once. Upkeep does the rest.
@@ -157,8 +155,9 @@ impl Engine {
     }
 
     fn set_index_hooks(&self, db: usize, is_on: bool) {
-        for slot in Slot::all() {
-            self.slot(Place { db, slot }).lock().hooks.set(Hooks::INDEXES, is_on);
+        self.databases.set_has_indexes(db, is_on);
+        for (_, slot) in self.existing_in(db, 0) {
+            slot.lock().hooks.set(Hooks::INDEXES, is_on);
         }
     }
 

@@ -15,7 +15,6 @@ use std::cell::RefCell;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
-use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
@@ -29,13 +28,11 @@ use crate::store::effect::Effect;
 use crate::store::entry::{Entry, Origin, ValueRef};
 use crate::store::meter::Meter;
 use crate::store::shared::KeyHash;
-pub(crate) use crate::store::slot::NewDeadline;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
+pub(crate) use crate::store::slot::{Guard, NewDeadline};
 use crate::store::stamp::Used;
 use crate::store::tuning::Tuned;
 use crate::value::{Collection, Hash, Limits};
-
-pub(crate) type Guard<'a> = MutexGuard<'a, SlotData>;
 
 /// Locked slots, and the database the command runs in.
 pub(crate) struct LockedSlots<'a> {

@@ -11,7 +11,7 @@ use crate::engine::{Engine, Refused};
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark, OnBusy};
-use crate::store::slot::Place;
+use crate::store::slot::{Place, SlotRef};
 
 /// Removes a client from a slot's watchers or waiters.
 type Cleanup = Box<dyn FnOnce(&mut Attention) + Send>;
@@ -41,12 +41,6 @@ impl Engine {
         on_busy: OnBusy,
     ) -> Result<LockedSlots<'_>, Conflict> {
         debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
-        if let [first, .., last] = places
-            && first.db != last.db
-        {
-            // None comes into being between two locks.
-            places.iter().for_each(|place| self.databases.ensure(place.db));
-        }
         let mut guards = SmallVec::with_capacity(places.len());
         for &place in places {
             guards.push((place, self.slot(place).lock_or(on_busy).ok_or(Conflict(Cause::Slot(place)))?));
@@ -90,10 +84,17 @@ impl Engine {
         self.reservations.dirty_reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// All slots of the databases that were ever used.
-    pub(crate) fn existing_places(&self) -> impl Iterator<Item = Place> {
-        let databases = (0..self.databases()).filter(|&db| self.existing_slots(db).is_some());
-        databases.flat_map(|db| Slot::all().map(move |slot| Place { db, slot }))
+    /// All slots of a database that exist, from one on.
+    pub(crate) fn existing_in(&self, db: usize, first: usize) -> impl Iterator<Item = (Place, SlotRef<'_>)> {
+        let dense = Slot::all().skip(first).take_while(move |_| db == 0);
+        let sparse = (db > 0).then(|| self.occupied(db, first));
+        let places = dense.chain(sparse.into_iter().flatten()).map(move |slot| Place { db, slot });
+        places.filter_map(|place| Some((place, self.existing_slot(place)?)))
+    }
+
+    /// The same in all databases.
+    pub(crate) fn existing_slots(&self) -> impl Iterator<Item = (Place, SlotRef<'_>)> {
+        self.used_databases().flat_map(|db| self.existing_in(db, 0))
     }
 
     /// Removes a client from a slot's watchers or waiters, later if the slot is busy. Until then it only takes memory.

@@ -33,7 +33,7 @@ impl<'e> Report<'e> {
         self.conflict.get().map_or(Ok(()), Err)
     }
 
-    /// `None` if the database was never used, or if the report has failed.
+    /// `None` if the slot does not exist, or if the report has failed.
     pub(crate) fn lock(&self, place: Place) -> Option<Guard<'e>> {
         let cell = self.engine.existing_slot(place)?;
         if self.check().is_err() {
@@ -48,8 +48,9 @@ impl<'e> Report<'e> {
 
     /// A slot's data, even if a script has reserved it. `None` also if its gate is shut, which is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'e>> {
-        let databases = &self.engine.databases;
-        databases.existing(db).filter(|_| !databases.is_shut(slot))?;
+        if self.engine.databases.is_shut(slot) {
+            return None;
+        }
         let guard = self.lock(Place { db, slot })?;
         if !guard.mark.is_free() {
             self.engine.note_dirty_read();
@@ -59,12 +60,12 @@ impl<'e> Report<'e> {
 
     /// The open slots of a database that may have keys, each locked while it is looked at.
     pub(crate) fn slots(&self, db: usize) -> impl Iterator<Item = (Slot, Guard<'e>)> {
-        self.engine.hash.occupied.from(0).filter_map(move |slot| Some((slot, self.open_slot(db, slot)?)))
+        self.engine.occupied(db, 0).filter_map(move |slot| Some((slot, self.open_slot(db, slot)?)))
     }
 
-    /// All slots of the databases that were ever used, open or shut.
+    /// All slots that exist, open or shut.
     pub(crate) fn all_slots(&self) -> impl Iterator<Item = Guard<'e>> {
-        self.engine.existing_places().filter_map(|place| self.lock(place))
+        self.engine.existing_slots().filter_map(|(place, _)| self.lock(place))
     }
 
     /// How many keys a slot has.

@@ -27,7 +27,8 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use self::parts::Joiner;
 pub use self::parts::PartSink;
@@ -45,7 +46,7 @@ use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::entry::Entry;
 use crate::store::shared::{Adopter, KeyHash, SLICE};
-use crate::store::slot::{Place, SlotData};
+use crate::store::slot::{Place, SlotData, SlotRef};
 use crate::store::table::Table;
 use crate::value::ScanOrder;
 
@@ -149,10 +150,8 @@ pub(crate) struct Snapshot {
     joiner: Joiner,
     /// For the next large key.
     next_id: AtomicU64,
-    /// How far each slot is, for the databases that have had keys to save. Whoever looks holds the slot's lock.
-    slots: Vec<OnceLock<Box<[Mutex<State>]>>>,
-    /// How often keys have moved to another database.
-    swaps: AtomicU64,
+    /// For each slot, the databases that still have keys to save, in ascending order.
+    slots: Box<[Mutex<Unfinished>]>,
     /// With their places at the snapshot's moment.
     detached: Mutex<VecDeque<(Place, Detached)>>,
     /// The one that is being saved. It has its own lock, so that no command waits for a slice.
@@ -172,18 +171,24 @@ pub(crate) struct Snapshot {
     _charge: Charge,
 }
 
-enum State {
-    /// `db` is where the keys were at the snapshot's moment.
-    Pending {
-        db: u32,
-        progress: Option<Box<Progress>>,
-    },
-    Copied,
+type Unfinished = SmallVec<[Pending; 1]>;
+
+/// A slot of one database. Whoever works on it holds that slot's lock.
+struct Pending {
+    /// Where its keys are now, and where they were at the snapshot's moment.
+    at: u32,
+    db: u32,
+    progress: Option<Box<Progress>>,
+}
+
+fn find(unfinished: &Unfinished, db: usize) -> Option<usize> {
+    unfinished.binary_search_by_key(&db, |pending| pending.at as usize).ok()
 }
 
 impl Snapshot {
-    fn state(&self, place: Place) -> Option<MutexGuard<'_, State>> {
-        Some(self.slots.get(place.db)?.get()?[place.slot.index()].lock())
+    /// The first database in which a slot has keys to save.
+    fn next_database(&self, slot: Slot) -> Option<usize> {
+        self.slots[slot.index()].lock().first().map(|pending| pending.at as usize)
     }
 
     fn backlog(&self) -> SnapshotBacklog {
@@ -201,13 +206,14 @@ impl Snapshot {
         slot: &SlotData,
         work: impl FnOnce(&mut Progress, &Source<'_>),
     ) -> bool {
-        let Some(mut state) = self.state(place) else { return false };
-        let State::Pending { db, progress } = &mut *state else { return false };
+        let mut unfinished = self.slots[place.slot.index()].lock();
+        let Some(index) = find(&unfinished, place.db) else { return false };
+        let Pending { db, progress, .. } = &mut unfinished[index];
         let progress = progress.get_or_insert_default();
         self.with_source(hash, Place { db: *db as usize, ..place }, slot, |source| work(progress, source));
         let is_left = !progress.is_complete();
         if !is_left {
-            *state = State::Copied;
+            unfinished.remove(index);
         }
         is_left
     }
@@ -347,8 +353,9 @@ impl Snapshot {
 
 impl Adopter for Snapshot {
     fn adopt(&self, place: Place, entry: Entry) -> Option<Entry> {
-        let mut state = self.state(place);
-        let Some(State::Pending { db, progress: Some(progress) }) = state.as_deref_mut() else {
+        let mut unfinished = self.slots[place.slot.index()].lock();
+        let pending = find(&unfinished, place.db).map(|index| &mut unfinished[index]);
+        let Some(Pending { db, progress: Some(progress), .. }) = pending else {
             return Some(entry);
         };
         match progress.detach_entry(entry) {
@@ -371,38 +378,27 @@ impl Engine {
             return None;
         }
         let mut outline = Outline::default();
-        let mut left = Vec::new();
-        for db in 0..self.databases() {
-            let Some(slots) = self.existing_slots(db) else {
-                left.push(OnceLock::new());
-                continue;
-            };
+        let mut left: Box<[Mutex<Unfinished>]> = Slot::all().map(|_| Mutex::default()).collect();
+        let mut bytes = size_of_val(&*left);
+        for db in self.used_databases() {
             let mut size = Size { db, keys: 0, expires: 0 };
-            let used = slots.iter().zip(Slot::all()).map(|(cell, slot)| {
-                if !wanted(slot) {
-                    return Mutex::new(State::Copied);
+            for slot in self.occupied(db, 0).filter(|&slot| wanted(slot)) {
+                let Some(data) = self.existing_slot(Place { db, slot }).map(SlotRef::lock) else { continue };
+                size.keys += data.len();
+                size.expires += data.expiring();
+                outline.expiring_hashes |= data.has_field_deadlines();
+                if data.len() > 0 {
+                    let unfinished = left[slot.index()].get_mut();
+                    unfinished.push(Pending { at: db as u32, db: db as u32, progress: None });
+                    bytes += if unfinished.spilled() { 2 * size_of::<Pending>() } else { 0 };
                 }
-                let slot = cell.lock();
-                size.keys += slot.len();
-                size.expires += slot.expiring();
-                outline.expiring_hashes |= slot.has_field_deadlines();
-                Mutex::new(if slot.len() > 0 {
-                    State::Pending { db: db as u32, progress: None }
-                } else {
-                    State::Copied
-                })
-            });
-            left.push(OnceLock::from(Box::from_iter(used)));
+            }
             if size.keys > 0 {
                 outline.databases.push(size);
             }
         }
         outline.streams = self.hash().had_streams.load(Ordering::Relaxed);
-        let _charge = Charge::new(
-            SINK_BUFFER
-                + left.iter().filter_map(OnceLock::get).count()
-                    * size_of::<[Mutex<State>; SLOT_COUNT as usize]>(),
-        );
+        let _charge = Charge::new(SINK_BUFFER + bytes);
         let sink = sink(&outline);
         let shift = sink.time_shift();
         let snapshot = Arc::new(Snapshot {
@@ -410,7 +406,6 @@ impl Engine {
             next_id: AtomicU64::new(0),
             sink,
             slots: left,
-            swaps: AtomicU64::new(0),
             detached: Mutex::default(),
             saving: Mutex::default(),
             detached_count: AtomicUsize::new(0),
@@ -443,16 +438,9 @@ impl Engine {
     /// The same, and calls `pace` after each slice, with no lock held. Its error ends the copying.
     pub fn copy_slot_paced<E>(&self, slot: Slot, mut pace: impl FnMut() -> Result<(), E>) -> Result<(), E> {
         let Some(snapshot) = self.snapshot.lock().clone() else { return Ok(()) };
-        loop {
-            let swaps = snapshot.swaps.load(Ordering::Relaxed);
-            for db in 0..snapshot.slots.len() {
-                while self.copy_slice(&snapshot, Place { db, slot }) {
-                    pace()?;
-                }
-            }
-            // A swap may have moved unsaved keys to a database that was passed.
-            if snapshot.swaps.load(Ordering::Relaxed) == swaps {
-                break;
+        while let Some(db) = snapshot.next_database(slot) {
+            if self.copy_slice(&snapshot, Place { db, slot }) {
+                pace()?;
             }
         }
         while snapshot.drain(self.hash()) {
@@ -471,8 +459,7 @@ impl Engine {
         keys: &mut BTreeMap<usize, Vec<u8>>,
     ) -> Unsaved {
         let Some(snapshot) = self.running_snapshot() else { return Unsaved::Nothing };
-        let swaps = snapshot.swaps.load(Ordering::Relaxed);
-        for db in 0..snapshot.slots.len() {
+        while let Some(db) = snapshot.next_database(slot) {
             let mut is_at_large = false;
             let is_left = self.work_on_slice(&snapshot, Place { db, slot }, |progress, source| {
                 let keys = keys.entry(source.db).or_default();
@@ -484,8 +471,7 @@ impl Engine {
                 return if is_at_large { Unsaved::LargeValue(db) } else { Unsaved::Keys };
             }
         }
-        // A swap may have moved unsaved keys to a database that was passed.
-        if snapshot.swaps.load(Ordering::Relaxed) == swaps { Unsaved::Nothing } else { Unsaved::Keys }
+        Unsaved::Nothing
     }
 
     /// Hands the sink a slot's next slice, whatever it holds.
@@ -536,12 +522,11 @@ impl Engine {
         place: Place,
         work: impl FnOnce(&mut Progress, &Source<'_>),
     ) -> bool {
-        let Some(cell) = self.existing_slot(place) else { return false };
         let _step = work::Step::begin("a snapshot");
-        let slot = cell.lock();
+        let slot = self.slot(place).lock();
         let is_left = snapshot.work_on(self.hash(), place, &slot, work);
         // Or this thread would have the lock again before a waiting one has woken.
-        MutexGuard::unlock_fair(slot);
+        slot.unlock_fair();
         is_left
     }
 
@@ -555,12 +540,8 @@ impl Engine {
         *self.hash().adopter.lock() = None;
         self.note_followers();
         if let Some(snapshot) = ended {
-            for slot in Slot::all() {
-                // Who copies one holds its lock, and has looked for a snapshot before.
-                for db in 0..snapshot.slots.len() {
-                    drop(self.existing_slot(Place { db, slot }).map(|cell| cell.lock()));
-                }
-            }
+            // Who copies one holds its lock, and has looked for a snapshot before.
+            self.existing_slots().for_each(|(_, slot)| drop(slot.lock()));
             while snapshot.with_detached(|_, _| false) {}
         }
     }
@@ -584,10 +565,16 @@ impl Engine {
     ) -> Result<(), E> {
         let Some(snapshot) = self.running_snapshot() else { return Ok(()) };
         let mut outcome = Ok(());
+        let mut databases = SmallVec::<[usize; 2]>::new();
+        for (place, _) in slots.each() {
+            if databases.last() != Some(&place.db) {
+                databases.push(place.db);
+            }
+        }
         changes::of_command(command, args, cx.wall_time(), |key, change| {
             let slot = Slot::of_key(key);
             // MOVE and COPY name a key in two databases.
-            for place in (0..snapshot.slots.len()).map(|db| Place { db, slot }) {
+            for place in databases.iter().map(|&db| Place { db, slot }) {
                 let Some(data) = slots.slot(place).filter(|_| outcome.is_ok()) else { continue };
                 if change.is_some() {
                     snapshot.work_on(self.hash(), place, data, |progress, source| {
@@ -636,8 +623,10 @@ impl Engine {
     /// Gives the snapshot the table that was taken out of a slot, which is still locked. Returns what the caller is to free.
     pub(crate) fn preserve_table(&self, place: Place, table: Table) -> Table {
         let Some(snapshot) = self.running_snapshot() else { return table };
-        let state = snapshot.state(place).map(|mut state| std::mem::replace(&mut *state, State::Copied));
-        let Some(State::Pending { db, progress }) = state else { return table };
+        // Until the keys are queued, the slot must not look saved.
+        let mut unfinished = snapshot.slots[place.slot.index()].lock();
+        let Some(index) = find(&unfinished, place.db) else { return table };
+        let Pending { db, progress, .. } = unfinished.remove(index);
         let place = Place { db: db as usize, ..place };
         let mut keys = Detached::table(table, progress);
         // The tables of one database always fit. Those of many may not, and the memory limit ranks above a stall.
@@ -659,13 +648,14 @@ impl Engine {
     ) {
         left.swap((self.hash(), here), right, (self.hash(), there));
         let Some(snapshot) = self.running_snapshot() else { return };
-        let [mut one, mut other] = [here, there].map(|place| {
-            let copied = || Slot::all().map(|_| Mutex::new(State::Copied)).collect();
-            snapshot.slots[place.db].get_or_init(copied)[place.slot.index()].lock()
-        });
-        std::mem::swap(&mut *one, &mut *other);
-        drop((one, other));
-        snapshot.swaps.fetch_add(1, Ordering::Relaxed);
+        let mut unfinished = snapshot.slots[here.slot.index()].lock();
+        for (index, db) in [(find(&unfinished, here.db), there.db), (find(&unfinished, there.db), here.db)] {
+            if let Some(index) = index {
+                unfinished[index].at = db as u32;
+            }
+        }
+        unfinished.sort_unstable_by_key(|pending| pending.at);
+        drop(unfinished);
         // Blocked clients are about to take from keys that no command has named.
         for (place, slot) in [(here, &*left), (there, &*right)] {
             for key in slot.attention().into_iter().flat_map(Attention::awaited) {

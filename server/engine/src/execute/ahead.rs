@@ -130,10 +130,15 @@ impl Engine {
     /// The first hint: the slot itself. What the next ones are given for.
     #[inline]
     pub fn prefetch(&self, db: usize, slot: Slot, key: &[u8]) -> Awaited {
-        if let Some(database) = self.databases.existing(db) {
-            prefetch::line(&raw const database.slots[slot.index()]);
-        }
+        self.prefetch_slot(slot::Place { db, slot });
         Awaited { slot, hash: self.hash().of(key) }
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_slot(&self, place: slot::Place) {
+        if let Some(slot) = self.databases.permanent_slot(place) {
+            prefetch::line(slot.address());
+        }
     }
 
     /// The second hint: the place in the slot's table where the key would be.
@@ -257,6 +262,6 @@ impl Engine {
     /// The slot's data if nobody holds it.
     #[inline]
     fn peek(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
-        self.databases.existing(db)?.slots[slot.index()].try_lock()
+        self.databases.permanent_slot(slot::Place { db, slot })?.try_lock()
     }
 }

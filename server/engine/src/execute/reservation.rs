@@ -156,8 +156,8 @@ impl Engine {
         self.lock_scripts(reservation)?;
         let holder = reservation.holder;
         (reservation.extent, reservation.held.holder) = (Extent::Growing, holder);
-        self.databases.reserve_new_for(holder);
-        for place in self.existing_places() {
+        self.databases.defaults.set_holder(holder);
+        for (place, _pinned) in self.existing_slots() {
             self.lock_slot_unless_reserved(holder, place)?.mark.take(holder);
         }
         reservation.extent = Extent::All;
@@ -184,8 +184,8 @@ impl Engine {
             reservation.places.iter().copied().for_each(free);
         } else {
             cx.note_read(None);
-            self.databases.reserve_new_for(Holder::NONE);
-            self.existing_places().for_each(&mut free);
+            self.databases.defaults.set_holder(Holder::NONE);
+            self.existing_slots().for_each(|(place, _pinned)| free(place));
         }
         reservation.places.clear();
         reservation.places.shrink_to(RECENT * 4);

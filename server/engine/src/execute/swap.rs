@@ -1,8 +1,8 @@
 //! SWAPDB: two databases exchange their keys, for all clients at once.
 //!
 //! Clients keep the number of their database, and find the other's keys under it. What is exchanged is the content of
-//! every slot, so that no command needs to ask which database a number means today. It takes the locks of all slots of
-//! both, in their order, for about a millisecond; gates stay where they are.
+//! every slot, so that no command needs to ask which database a number means today. It takes the locks of the slots with
+//! keys in either, in their order, for up to a millisecond; gates stay where they are.
 //!
 //! The hints of keys with deadlines go along. One that an expiring thread has taken from its wheel and not yet followed
 //! would look into the wrong database: so the two exclude each other.
@@ -10,7 +10,6 @@
 use std::sync::atomic::Ordering;
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
-use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
@@ -58,14 +57,12 @@ impl Engine {
     /// The caller holds the global lock, and no snapshot is running. The new keys emit no effects.
     pub fn replace_with(&self, cx: &mut Context<'_>, other: &Self) {
         self.clear(cx);
-        for db in 0..self.databases() {
-            let Some(loaded) = other.databases.existing(db) else { continue };
-            for slot in other.hash().occupied.from(0) {
-                let mut own = self.databases.slot(db, slot).lock();
+        for (db, loaded) in other.databases.used_from(0) {
+            for slot in other.occupied(db, 0) {
                 let place = Place { db, slot };
-                own.swap((self.hash(), place), &mut loaded.slots[slot.index()].lock(), (other.hash(), place));
+                let mut own = self.slot(place).lock();
+                own.swap((self.hash(), place), &mut other.slot(place).lock(), (other.hash(), place));
                 own.touch_live(self.hash(), cx.now);
-                self.hash().occupied.note(slot);
             }
             self.wheels(db).into_iter().for_each(|wheels| wheels.swap(&loaded.wheels));
             self.hash().compression.reset(db);
@@ -73,7 +70,7 @@ impl Engine {
         self.change_stored_definitions(|all| *all = other.definitions());
         *self.skipped_indexes() = other.take_skipped_indexes();
         self.hash().had_streams.fetch_or(other.hash().had_streams.load(Ordering::Relaxed), Ordering::Relaxed);
-        self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
+        self.serve_all_anew(cx);
     }
 
     /// Exchanges the keys of two databases. Nobody sees a part of it: all slots of both are locked for as long.
@@ -84,11 +81,9 @@ impl Engine {
         // Hints of keys that expire are not to be on their way from a wheel to a slot meanwhile.
         let _no_expiry = self.swapping.write();
         let (one, other) = (one.min(other), one.max(other));
-        [one, other].into_iter().for_each(|db| self.databases.ensure(db));
-        let lock =
-            |db| Slot::all().map(move |slot| (Place { db, slot }, self.databases.slot(db, slot).lock()));
-        let mut slots: SmallVec<[(Place, Guard<'_>); 4]> = lock(one).chain(lock(other)).collect();
-        let (left, right) = slots.split_at_mut(usize::from(SLOT_COUNT));
+        let mut slots = self.lock_occupied([one, other]);
+        let count = slots.len() / 2;
+        let (left, right) = slots.split_at_mut(count);
         cx.sink().join();
         for ((place, left), (there, right)) in left.iter_mut().zip(right) {
             if left.len() + right.len() > 0 {
@@ -108,9 +103,7 @@ impl Engine {
         cx.sink().part();
         [one, other].into_iter().for_each(|db| self.hash().compression.reset(db));
         self.tell_observer(|observer| observer.all_changed());
-        if let (Some(left), Some(right)) = (self.databases.existing(one), self.databases.existing(other)) {
-            left.wheels.swap(&right.wheels);
-        }
+        self.databases.get_or_create(one).wheels.swap(&self.databases.get_or_create(other).wheels);
         if self.is_followed() {
             cx.sink().done(true);
             self.end_unit(cx);
@@ -122,6 +115,26 @@ impl Engine {
             }
         }
         work_off(cx, &mut LockedSlots::many(self, one, slots));
+    }
+
+    /// Locks in both databases each slot that has keys in either, or that a waiting client would move elements to.
+    fn lock_occupied(&self, databases: [usize; 2]) -> SmallVec<[(Place, Guard<'_>); 4]> {
+        let mut slots = self.occupied_in(databases);
+        loop {
+            let places = databases.iter().flat_map(|&db| slots.iter().map(move |&slot| Place { db, slot }));
+            let locked: SmallVec<[_; 4]> = places.map(|place| (place, self.slot(place).lock())).collect();
+            // A writer may have begun another slot, and locking has allocated whole groups of them.
+            let known = slots.len();
+            slots.extend(self.occupied_in(databases));
+            for attention in locked.iter().filter_map(|(_, slot)| slot.attention()) {
+                slots.extend(attention.destinations().map(|place| place.slot));
+            }
+            slots.sort_unstable();
+            slots.dedup();
+            if slots.len() == known {
+                return locked;
+            }
+        }
     }
 
     /// Removes watched keys whose deadline has passed, so that none comes to where it is watched as an absent one.
@@ -145,8 +158,18 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use nuthatch_proto::slot::Slot;
+
     use crate::testing::Bench;
+
+    #[test]
+    fn keys_that_come_into_the_first_database_are_counted_and_flushed() {
+        let mut bench = Bench::new();
+        bench.db = 1;
+        bench.check("SET a 1", "+OK");
+        bench.db = 0;
+        bench.check_all(&[("SWAPDB 0 1", "+OK"), ("DBSIZE", ":1"), ("FLUSHALL", "+OK"), ("EXISTS a", ":0")]);
+    }
 
     #[test]
     fn a_watched_key_that_is_there_before_or_after_has_changed() {

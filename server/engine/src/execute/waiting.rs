@@ -173,6 +173,15 @@ impl Engine {
         }
     }
 
+    /// The same in all slots with keys.
+    pub(crate) fn serve_all_anew(&self, cx: &mut Context<'_>) {
+        for db in self.used_databases() {
+            for place in self.occupied(db, 0).map(|slot| Place { db, slot }) {
+                self.serve_all_copied(cx, place, self.slot(place).lock());
+            }
+        }
+    }
+
     /// The same in one database, under a lock that the caller has taken.
     pub(crate) fn serve_all_copied(&self, cx: &mut Context<'_>, place: Place, slot: Guard<'_>) {
         let keys = Vec::from_iter(
@@ -184,14 +193,12 @@ impl Engine {
     /// Ends the waits in a slot that is not served here any more. Its watched keys count as changed: elsewhere they may be.
     pub fn dismiss(&self, slot: Slot) {
         self.tell_observer(|observer| observer.slot_changed(slot));
-        for db in 0..self.databases() {
-            if let Some(cell) = self.existing_slot(Place { db, slot }) {
-                cell.lock().attend_less(|attention| {
-                    for waiter in attention.dismiss() {
-                        waiter.end(Outcome::Moved);
-                    }
-                });
-            }
+        for (_, slot) in self.databases.everywhere(slot) {
+            slot.lock().attend_less(|attention| {
+                for waiter in attention.dismiss() {
+                    waiter.end(Outcome::Moved);
+                }
+            });
         }
     }
 }

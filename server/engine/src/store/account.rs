@@ -3,6 +3,7 @@
 //! Each slot has a total, so that a flush or a swap need not look at its keys. Threads batch their changes to the database's
 //! total in stripes, so that writers rarely share a cache line.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use nuthatch_proto::slot::Slot;
@@ -11,6 +12,9 @@ use super::entry::Entry;
 use super::standing::Queues;
 
 const STRIPES: usize = 16;
+
+/// The totals of so many slots are allocated together.
+const CHUNK: usize = 128;
 /// A stripe passes on its changes when they reach this many bytes.
 const BATCH: i64 = 8 * 1024;
 /// A key's average share of its slot's table, in bytes.
@@ -33,7 +37,7 @@ struct Stripe {
 
 pub(crate) struct Account {
     /// Each is written under its slot's lock.
-    slots: Box<[AtomicI64]>,
+    slots: Box<[OnceLock<Box<[AtomicI64; CHUNK]>>]>,
     total: AtomicI64,
     stripes: [Stripe; STRIPES],
     pub(crate) queues: Queues,
@@ -42,8 +46,12 @@ pub(crate) struct Account {
 impl Account {
     pub(crate) fn new(shared: &Queues) -> Self {
         let (total, stripes, queues) = Default::default();
-        let account =
-            Self { slots: Slot::all().map(|_| AtomicI64::new(0)).collect(), total, stripes, queues };
+        let account = Self {
+            slots: Slot::all().step_by(CHUNK).map(|_| OnceLock::new()).collect(),
+            total,
+            stripes,
+            queues,
+        };
         account.queues.align_with(shared);
         account
     }
@@ -56,7 +64,10 @@ impl Account {
     }
 
     pub(super) fn add(&self, slot: Slot, bytes: i64) {
-        let (slot, pending) = (&self.slots[slot.index()], &self.stripe().pending);
+        let chunk =
+            self.slots[slot.index() / CHUNK].get_or_init(|| Box::new([const { AtomicI64::new(0) }; CHUNK]));
+        let slot = &chunk[slot.index() % CHUNK];
+        let pending = &self.stripe().pending;
         slot.store(slot.load(Relaxed) + bytes, Relaxed);
         if (pending.fetch_add(bytes, Relaxed) + bytes).abs() >= BATCH {
             self.total.fetch_add(pending.swap(0, Relaxed), Relaxed);
@@ -65,7 +76,8 @@ impl Account {
 
     /// Takes a slot's total out.
     pub(super) fn take(&self, slot: Slot) -> i64 {
-        let bytes = self.slots[slot.index()].load(Relaxed);
+        let Some(chunk) = self.slots[slot.index() / CHUNK].get() else { return 0 };
+        let bytes = chunk[slot.index() % CHUNK].load(Relaxed);
         self.add(slot, -bytes);
         bytes
     }

@@ -1,12 +1,10 @@
 //! The databases: 16,384 slots each, and the time wheels of their keys' deadlines.
 //!
-//! A database that nobody used costs a pointer: its slots come into being with the first command that selects it. They never
-//! go away again, so a reference to a slot is good for the engine's life. The first one, which every client begins with, is
-//! there from the beginning, so that no client's command has to make it. The state of the gates is kept for databases to come,
-//! under a lock that orders "a database is born" and "a gate is set".
+//! The first database, which every client begins with, has all its slots from the start. Another costs a pointer until it is written to,
+//! and then has only the [slots that hold something](super::slot::SparseSlots).
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::time::Duration;
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
@@ -14,33 +12,34 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::mark::{Backoff, Holder, OnBusy};
-use super::meter::Hooks;
-use super::occupied::Occupied;
-use super::slot::{Gate, SlotCell};
+use super::occupied::set_bits;
+use super::slot::{Defaults, Gate, GateState, Place, SlotCell, SlotRef, Source, SparseSlots};
 use super::weights::CachedWeights;
 use crate::store::wheels::Wheels;
 
 /// One database.
+#[derive(Default)]
 pub(crate) struct Database {
-    /// Its 16,384 slots.
-    pub(crate) slots: Box<[SlotCell]>,
+    /// Empty in the first one.
+    pub(crate) slots: SparseSlots,
+    has_indexes: AtomicBool,
     /// The hints for its keys with deadlines.
     pub(crate) wheels: Wheels,
     /// For RANDOMKEY. Locked before any slot.
     pub(crate) weights: Mutex<CachedWeights>,
 }
 
-/// All databases of an engine; each but the first is allocated when it is first used.
+/// All databases of an engine.
 pub(crate) struct Databases {
-    each: Box<[OnceLock<Database>]>,
-    /// Which gates are shut: for databases that come into being later, and for who would not wait for a slot's lock to learn it.
-    /// Set after a gate is shut and taken back before it opens.
-    shut: Box<[AtomicBool]>,
-    /// Held while a database comes into being, and while a gate is set in those that exist. Holds the script that has reserved
-    /// all slots, if one has.
-    gates: Mutex<Holder>,
-    /// Whether the memory of new databases is counted. Changes under `gates`.
-    counts_new: AtomicBool,
+    /// The slots of the first.
+    first: Box<[SlotCell]>,
+    each: Box<[OnceLock<Box<Database>>]>,
+    /// A bit for each that exists.
+    used: Box<[AtomicU64]>,
+    /// Also tells a gate to who would not wait for a slot's lock.
+    pub(crate) defaults: Defaults,
+    /// Held while a gate is set.
+    gates: Mutex<()>,
     /// How often a gate was opened or shut.
     gate_changes: AtomicU64,
     /// For each slot, that count after its gate last opened, or `u64::MAX` while it is shut. Absent until a gate is set.
@@ -50,15 +49,16 @@ pub(crate) struct Databases {
 impl Databases {
     pub(crate) fn new(count: usize) -> Self {
         let databases = Self {
+            first: Slot::all().map(|_| SlotCell::default()).collect(),
             each: (0..count).map(|_| OnceLock::new()).collect(),
-            shut: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
+            used: (0..count.div_ceil(64)).map(|_| AtomicU64::new(0)).collect(),
+            defaults: Defaults::default(),
             gates: Mutex::default(),
-            counts_new: AtomicBool::new(false),
             gate_changes: AtomicU64::new(0),
             opened: OnceLock::new(),
         };
         if count > 0 {
-            databases.create(0);
+            databases.get_or_create(0);
         }
         databases
     }
@@ -67,82 +67,97 @@ impl Databases {
         self.each.len()
     }
 
-    /// The database's slot, coming into being if need be.
-    #[inline]
-    pub(crate) fn slot(&self, db: usize, slot: Slot) -> &SlotCell {
-        match self.each[db].get() {
-            Some(database) => &database.slots[slot.index()],
-            None => &self.create(db).slots[slot.index()],
-        }
-    }
-
     /// The database, if it was ever used.
+    #[inline]
     pub(crate) fn existing(&self, db: usize) -> Option<&Database> {
-        self.each.get(db)?.get()
+        self.each.get(db)?.get().map(Box::as_ref)
     }
 
-    /// Has a database come into being, for who is about to lock slots in several: no lock of a slot is held while one does.
-    pub(crate) fn ensure(&self, db: usize) {
-        if self.each[db].get().is_none() {
-            self.create(db);
-        }
-    }
-
-    /// Forgets the slots that have no key in any database.
-    pub(crate) fn forget_empty(&self, occupied: &Occupied) {
-        // None comes into being meanwhile, and gets a key that is overlooked.
-        let _gates = self.gates.lock();
-        for slot in occupied.from(0) {
-            let databases = self.each.iter().filter_map(OnceLock::get);
-            let slots: SmallVec<[_; 4]> =
-                databases.map(|database| database.slots[slot.index()].lock()).collect();
-            if slots.iter().all(|slot| slot.len() == 0) {
-                occupied.forget(slot);
-            }
-        }
-    }
-
-    #[cold]
-    fn create(&self, db: usize) -> &Database {
-        let holder = self.gates.lock();
+    #[inline]
+    pub(crate) fn get_or_create(&self, db: usize) -> &Database {
         self.each[db].get_or_init(|| {
-            let slots: Box<[SlotCell]> = (0..SLOT_COUNT).map(|_| SlotCell::default()).collect();
-            for slot in Slot::all().filter(|slot| self.is_shut(*slot)) {
-                slots[slot.index()].lock().gate = Gate::Shut;
-            }
-            if *holder != Holder::NONE {
-                slots.iter().for_each(|slot| slot.lock().mark.take(*holder));
-            }
-            if self.counts_new.load(Ordering::Relaxed) {
-                slots.iter().for_each(|slot| slot.lock().hooks = Hooks::ACCOUNT);
-            }
-            Database { slots, wheels: Wheels::default(), weights: Mutex::default() }
+            self.used[db / 64].fetch_or(1 << (db % 64), Ordering::SeqCst);
+            Box::default()
         })
     }
 
-    pub(crate) fn count_new(&self, counts: bool) {
-        let _gates = self.gates.lock();
-        self.counts_new.store(counts, Ordering::Relaxed);
+    /// Those that were ever used, in ascending order from one on.
+    pub(crate) fn used_from(&self, first: usize) -> impl Iterator<Item = (usize, &Database)> {
+        let words = self.used.iter().enumerate().skip(first / 64);
+        words
+            .flat_map(|(index, word)| set_bits(word.load(Ordering::SeqCst)).map(move |bit| index * 64 + bit))
+            .filter(move |&db| db >= first)
+            .filter_map(|db| Some((db, self.existing(db)?)))
     }
 
-    /// Databases that are created from now on are reserved for that holder.
-    pub(crate) fn reserve_new_for(&self, holder: Holder) {
-        *self.gates.lock() = holder;
+    fn source<'e>(&'e self, database: &'e Database, slot: Slot) -> Source<'e> {
+        Source { defaults: &self.defaults, has_indexes: &database.has_indexes, slot }
+    }
+
+    /// A slot, which is allocated if need be.
+    #[inline]
+    pub(crate) fn slot(&self, Place { db, slot }: Place) -> SlotRef<'_> {
+        if db == 0 { SlotRef::fixed(&self.first[slot.index()]) } else { self.sparse_slot(db, slot) }
+    }
+
+    #[inline(never)]
+    fn sparse_slot(&self, db: usize, slot: Slot) -> SlotRef<'_> {
+        let database = self.get_or_create(db);
+        SlotRef::created(&database.slots, self.source(database, slot))
+    }
+
+    #[inline]
+    pub(crate) fn existing_slot(&self, Place { db, slot }: Place) -> Option<SlotRef<'_>> {
+        if db == 0 {
+            return Some(SlotRef::fixed(&self.first[slot.index()]));
+        }
+        let database = self.existing(db)?;
+        SlotRef::existing(&database.slots, self.source(database, slot))
+    }
+
+    /// A slot to prefetch from. There is none in a database that is too small to gain by that.
+    #[inline]
+    pub(crate) fn permanent_slot(&self, Place { db, slot }: Place) -> Option<SlotRef<'_>> {
+        if db == 0 {
+            return Some(SlotRef::fixed(&self.first[slot.index()]));
+        }
+        SlotRef::permanent(&self.existing(db)?.slots, slot)
+    }
+
+    /// An empty slot for a read, if the real one does not exist.
+    #[inline]
+    pub(crate) fn stand_in(&self, Place { db, slot }: Place) -> Option<SlotCell> {
+        static NO_INDEXES: AtomicBool = AtomicBool::new(false);
+        let exists = db == 0 || self.existing(db).is_some_and(|database| database.slots.has(slot));
+        (!exists).then(|| Source { defaults: &self.defaults, has_indexes: &NO_INDEXES, slot }.stand_in())
+    }
+
+    /// A slot in each database in which it exists.
+    pub(crate) fn everywhere(&self, slot: Slot) -> impl Iterator<Item = (Place, SlotRef<'_>)> {
+        let places = self.used_from(0).map(move |(db, _)| Place { db, slot });
+        places.filter_map(|place| Some((place, self.existing_slot(place)?)))
+    }
+
+    /// For the empty slots of a database. The caller then tells the others.
+    pub(crate) fn set_has_indexes(&self, db: usize, has_indexes: bool) {
+        self.get_or_create(db).has_indexes.store(has_indexes, Ordering::SeqCst);
+        fence(Ordering::SeqCst);
     }
 
     /// Whether a slot's gate is known to be shut without its lock, which a slot that arrives is hardly ever free of. If it is not, only
     /// who holds the lock knows.
+    #[inline]
     pub(crate) fn is_shut(&self, slot: Slot) -> bool {
-        self.shut[slot.index()].load(Ordering::Acquire)
+        self.defaults.is(slot, GateState::Shut)
     }
 
     /// A slot's gate. Waits for a slow command only while some gate is being set.
     pub(crate) fn gate(&self, slot: Slot) -> Gate {
-        let cell = self.slot(0, slot);
-        match cell.lock_unless_busy() {
+        let place = Place { db: 0, slot };
+        match self.slot(place).lock_unless_busy() {
             Some(data) => data.gate,
             None if self.is_shut(slot) => Gate::Shut,
-            None if self.gates.is_locked() => cell.lock().gate,
+            None if self.gates.is_locked() => self.slot(place).lock().gate,
             None => Gate::Open,
         }
     }
@@ -179,15 +194,23 @@ impl Databases {
     /// Shuts a slot in every database, unless a command keeps it for longer than that; whether it did.
     pub(crate) fn shut_within(&self, slot: Slot, time: Duration) -> bool {
         let Some(_gates) = self.gates.try_lock_for(time) else { return false };
-        let slots = self
-            .each
-            .iter()
-            .filter_map(OnceLock::get)
-            .map(|database| database.slots[slot.index()].lock_within(time));
+        let slots = self.everywhere(slot).map(|(_, slot)| slot.lock_within(time));
         let Some(slots) = slots.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
+        if self.defaults.is(slot, GateState::Open) {
+            self.defaults.set_gate(slot, GateState::Closing);
+        }
+        // A command may be running in a database in which the slot has been allocated since.
+        if self.everywhere(slot).count() > slots.len() {
+            let was_open = slots[0].gate == Gate::Open;
+            drop(slots);
+            if was_open {
+                self.open(slot);
+            }
+            return false;
+        }
         self.note_gate(slot, Gate::Shut);
         slots.into_iter().for_each(|mut slot| slot.gate = Gate::Shut);
-        self.shut[slot.index()].store(true, Ordering::Release);
+        self.defaults.set_gate(slot, GateState::Shut);
         self.note_opened(slot, Gate::Shut);
         true
     }
@@ -195,20 +218,43 @@ impl Databases {
     /// Opens or shuts a slot in every database. When this returns, no command runs on a slot that was shut. `None`: it was not shut
     /// in all of them, because a script has reserved it.
     pub(crate) fn set_gate(&self, slot: Slot, gate: Gate) -> Option<()> {
-        let (_gates, shut) = (self.gates.lock(), &self.shut[slot.index()]);
+        let _gates = self.gates.lock();
         self.note_gate(slot, gate);
-        shut.fetch_and(gate == Gate::Shut, Ordering::Release);
-        for cell in self.each.iter().filter_map(OnceLock::get).map(|database| &database.slots[slot.index()]) {
-            match gate {
-                Gate::Open => cell.lock().gate = gate,
-                Gate::Shut if cell.lock().gate == Gate::Shut => {}
-                Gate::Shut => {
-                    cell.lock_unless_reserved(Holder::NONE, OnBusy::Wait, Backoff::BRIEF)?.gate = gate
-                }
-            }
+        match gate {
+            Gate::Open => self.open(slot),
+            Gate::Shut => self.shut(slot)?,
         }
-        shut.store(gate == Gate::Shut, Ordering::Release);
         self.note_opened(slot, gate);
         Some(())
     }
+
+    fn open(&self, slot: Slot) {
+        self.defaults.set_gate(slot, GateState::Open);
+        for (_, slot) in self.everywhere(slot) {
+            slot.lock().gate = Gate::Open;
+        }
+    }
+
+    fn shut(&self, slot: Slot) -> Option<()> {
+        let shut = |place| {
+            if self.slot(place).lock().gate == Gate::Open {
+                self.slot(place).lock_unless_reserved(Holder::NONE, OnBusy::Wait, Backoff::BRIEF)?.gate =
+                    Gate::Shut;
+            }
+            Some(())
+        };
+        // A script in the first database must not find the slot shut in another.
+        shut(Place { db: 0, slot })?;
+        if self.defaults.is(slot, GateState::Open) {
+            self.defaults.set_gate(slot, GateState::Closing);
+        }
+        for (place, _pinned) in self.everywhere(slot).skip(1) {
+            shut(place)?;
+        }
+        self.defaults.set_gate(slot, GateState::Shut);
+        Some(())
+    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,7 +4,7 @@ use crate::store::slot::Place;
 
 /// Identifies a reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Holder(u32);
+pub(crate) struct Holder(pub(super) u32);
 
 impl Holder {
     /// What commands outside of scripts run as.

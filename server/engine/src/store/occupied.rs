@@ -1,14 +1,13 @@
-//! Which slots may have keys, so that whoever goes through a database does not lock the empty ones.
+//! Which slots of the first database may have keys, so that whoever goes through it does not lock the empty ones.
 //!
-//! One bit for a slot, whichever database its keys are in. It is set under the slot's lock with the first key, and taken
-//! back only by who holds the slot's lock in every database and finds no key: by FLUSHDB and FLUSHALL. So a set bit says
-//! nothing, and one that is not set says that there is no key.
-//!
-//! Neighbours: `slot` sets the bits, [`Engine::slots`](crate::engine::Engine) goes by them.
+//! A bit is set under the slot's lock with the first key, and taken back by a flush. So a set bit says nothing, and one that is not
+//! set says that there is no key.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+
+use super::slot::Place;
 
 const WORDS: usize = SLOT_COUNT as usize / 64;
 
@@ -22,17 +21,26 @@ impl Default for Occupied {
     }
 }
 
+/// The positions of a word's set bits, in ascending order.
+pub(crate) fn set_bits(mut bits: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let bit = (bits != 0).then(|| bits.trailing_zeros() as usize)?;
+        bits &= bits - 1;
+        Some(bit)
+    })
+}
+
 impl Occupied {
     /// A slot gets a key. The caller holds its lock.
     #[inline]
-    pub(crate) fn note(&self, slot: Slot) {
-        let (word, bit) = self.place(slot);
-        if word.load(Ordering::Relaxed) & bit == 0 {
+    pub(crate) fn note(&self, at: Place) {
+        let (word, bit) = self.place(at.slot);
+        if at.db == 0 && word.load(Ordering::Relaxed) & bit == 0 {
             word.fetch_or(bit, Ordering::Release);
         }
     }
 
-    /// A slot has no key in any database. The caller holds its lock in each.
+    /// A slot has no key. The caller holds its lock.
     pub(crate) fn forget(&self, slot: Slot) {
         let (word, bit) = self.place(slot);
         word.fetch_and(!bit, Ordering::Release);
@@ -46,17 +54,8 @@ impl Occupied {
             if index == first / 64 {
                 bits &= u64::MAX << (first % 64);
             }
-            std::iter::from_fn(move || {
-                let bit = (bits != 0).then(|| bits.trailing_zeros() as usize)?;
-                bits &= bits - 1;
-                u16::try_from(index * 64 + bit).ok().and_then(Slot::new)
-            })
+            set_bits(bits).filter_map(move |bit| Slot::new((index * 64 + bit) as u16))
         })
-    }
-
-    /// How many slots may have keys.
-    pub(crate) fn count(&self) -> usize {
-        self.0.iter().map(|word| word.load(Ordering::Relaxed).count_ones() as usize).sum()
     }
 
     #[inline]
@@ -74,7 +73,7 @@ mod tests {
         let occupied = Occupied::default();
         let slot = |number| Slot::new(number).expect("a slot");
         for number in [0, 63, 64, 5000, 16_383] {
-            occupied.note(slot(number));
+            occupied.note(Place { db: 0, slot: slot(number) });
         }
         occupied.forget(slot(64));
         occupied.forget(slot(65));
@@ -83,6 +82,5 @@ mod tests {
         assert_eq!(from(63), [63, 5000, 16_383]);
         assert_eq!(from(5001), [16_383]);
         assert!(from(usize::from(SLOT_COUNT)).is_empty());
-        assert_eq!(occupied.count(), 4);
     }
 }

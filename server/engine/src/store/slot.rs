@@ -5,9 +5,11 @@
 //! shut gate refuses the command, and whoever shut it knows that nothing runs on the slot.
 //!
 //! Between two commands of a script the slot is unlocked but reserved ([`crate::execute::reservation`]). Whatever changes or copies keys
-//! must respect that; [`SlotCell::lock`] alone does not.
+//! must respect that; [`SlotRef::lock`] alone does not.
 
 mod cell;
+mod handle;
+mod sparse;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +20,8 @@ use nuthatch_search::{Change, KeyType};
 use smallvec::SmallVec;
 
 pub(crate) use self::cell::SlotCell;
+pub(crate) use self::handle::{Defaults, GateState, Guard, SlotRef, Source};
+pub(crate) use self::sparse::SparseSlots;
 use super::account::cost;
 use super::attention::Attention;
 use super::entry::{Entry, ValueRef};
@@ -186,6 +190,12 @@ impl SlotData {
 
     pub(crate) fn len(&self) -> usize {
         self.table.len()
+    }
+
+    /// Whether it could be freed.
+    #[inline]
+    fn is_vacant(&self) -> bool {
+        self.len() == 0 && self.attention.is_none() && self.mark.is_free()
     }
 
     /// The heap memory that its keys are found by, in bytes.
@@ -606,7 +616,7 @@ impl SlotData {
             key.hasher.had_streams.store(true, Ordering::Relaxed);
         }
         if self.table.len() == 0 {
-            key.hasher.occupied.note(at.slot);
+            key.hasher.occupied.note(at);
         }
         let place = self.table.insert(key.hasher, key.hash, entry);
         self.table.get(place)
@@ -749,6 +759,11 @@ impl SlotData {
         other.book(other_hasher, there, leaving);
         self.meter(hasher, here).mark_slot();
         other.meter(other_hasher, there).mark_slot();
+        for (slot, hasher, place) in [(&*self, hasher, here), (&*other, other_hasher, there)] {
+            if slot.len() > 0 {
+                hasher.occupied.note(place);
+            }
+        }
     }
 
     /// Removes everything.

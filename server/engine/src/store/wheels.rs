@@ -5,6 +5,8 @@
 mod rebuild;
 pub(crate) mod wheel;
 
+use std::sync::OnceLock;
+
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
@@ -12,11 +14,10 @@ use smallvec::SmallVec;
 
 use crate::store::context::Context;
 use crate::store::shared::KeyHash;
-use crate::store::slot::SlotCell;
 use crate::store::table::Table;
-use rebuild::Rebuild;
 #[cfg(test)]
 pub(crate) use rebuild::{COMPARE_EVERY, COMPARE_FROM};
+use rebuild::{NextSlot, Rebuild};
 use wheel::{GROUP_BITS, Hint, PLACE_BITS, Wheel};
 
 const GROUPS: usize = SLOT_COUNT as usize >> GROUP_BITS;
@@ -26,7 +27,7 @@ const BATCH: usize = 32;
 
 /// The wheels of one database.
 pub(crate) struct Wheels {
-    groups: Box<[Group]>,
+    groups: [OnceLock<Box<Group>>; GROUPS],
 }
 
 /// On a cache line of its own, because all writers lock it.
@@ -63,7 +64,7 @@ impl Budget {
 
 impl Default for Wheels {
     fn default() -> Self {
-        Self { groups: (0..GROUPS).map(|_| Group::default()).collect() }
+        Self { groups: std::array::from_fn(|_| OnceLock::new()) }
     }
 }
 
@@ -72,20 +73,32 @@ fn hint(slot: u8, hash: u64) -> Hint {
 }
 
 impl Wheels {
+    fn hints(&self, slot: Slot) -> &Mutex<Hints> {
+        &self.groups[slot.index() >> GROUP_BITS].get_or_init(Box::default).hints
+    }
+
+    fn existing(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter().filter_map(|group| group.get().map(Box::as_ref))
+    }
+
     /// Has somebody look for the key of that hash when the deadline has passed.
     pub(crate) fn push(&self, now: Timestamp, slot: Slot, hash: u64, deadline: Timestamp) {
         let [_, within] = slot.number().to_be_bytes();
-        self.groups[slot.index() >> GROUP_BITS].hints.lock().push(now, hint(within, hash), deadline);
+        self.hints(slot).lock().push(now, hint(within, hash), deadline);
     }
 
     /// Leaves it to a rebuild to push the hints of a slot's keys.
     pub(crate) fn request_rebuild(&self, slot: Slot) {
-        self.groups[slot.index() >> GROUP_BITS].hints.lock().is_incomplete = true;
+        self.hints(slot).lock().is_incomplete = true;
     }
 
     /// Exchanges the hints with those of another database. Slots may be locked, but no step of expiry may run.
     pub(crate) fn swap(&self, other: &Self) {
         for (own, other) in self.groups.iter().zip(&other.groups) {
+            if own.get().or(other.get()).is_none() {
+                continue;
+            }
+            let [own, other] = [own, other].map(|group| group.get_or_init(Box::default));
             std::mem::swap(&mut *own.rebuild.lock(), &mut *other.rebuild.lock());
             std::mem::swap(&mut *own.hints.lock(), &mut *other.hints.lock());
         }
@@ -100,7 +113,7 @@ impl Wheels {
     ) {
         let start = cx.rng.below(GROUPS);
         for number in (0..GROUPS).map(|offset| (start + offset) % GROUPS) {
-            let group = &self.groups[number];
+            let Some(group) = self.groups[number].get() else { continue };
             while !budget.is_spent() {
                 let hints = group.hints.lock().poll(cx.now, budget);
                 if hints.is_empty() {
@@ -120,11 +133,15 @@ impl Wheels {
     }
 
     /// Does a slice of a rebuild, and returns whether there was one to do.
-    pub(crate) fn rebuild(&self, now: Timestamp, hasher: &KeyHash, slots: &[SlotCell]) -> bool {
+    pub(crate) fn rebuild(&self, now: Timestamp, hasher: &KeyHash, next_slot: NextSlot<'_, '_>) -> bool {
         // The fixed order finishes one wheel before the next, so few exist twice.
-        for (group, slots) in self.groups.iter().zip(slots.chunks(1 << GROUP_BITS)) {
-            if let Some(mut rebuild) = group.rebuild.try_lock()
-                && rebuild.step(now, hasher, &group.hints, slots)
+        for (number, group) in self.groups.iter().enumerate() {
+            let first = number << GROUP_BITS;
+            let in_group =
+                |within| next_slot(first + within).filter(|(slot, _)| slot.index() >> GROUP_BITS == number);
+            if let Some(group) = group.get()
+                && let Some(mut rebuild) = group.rebuild.try_lock()
+                && rebuild.step(now, hasher, &group.hints, &in_group)
             {
                 return true;
             }
@@ -133,7 +150,7 @@ impl Wheels {
     }
 
     pub(crate) fn may_be_due_by(&self, time: Timestamp) -> bool {
-        self.groups.iter().any(|group| {
+        self.existing().any(|group| {
             let hints = group.hints.lock();
             hints.awaits_rebuild() || hints.wheel.as_ref().is_some_and(|wheel| wheel.may_be_due_by(time))
         })
@@ -141,8 +158,7 @@ impl Wheels {
 
     /// Whether no key has a deadline.
     pub(crate) fn is_empty(&self) -> bool {
-        self.groups
-            .iter()
+        self.existing()
             .map(|group| group.hints.lock())
             .all(|hints| hints.len() == 0 && !hints.awaits_rebuild())
     }
@@ -150,7 +166,7 @@ impl Wheels {
     /// How many hints there are.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.groups.iter().map(|group| group.hints.lock().len()).sum()
+        self.existing().map(|group| group.hints.lock().len()).sum()
     }
 }
 

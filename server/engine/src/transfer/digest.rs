@@ -156,7 +156,7 @@ impl Engine {
     /// is locked while it is looked at.
     pub fn digest(&self, now: Timestamp) -> Digest {
         let mut all = Digest::default();
-        for db in 0..self.databases() {
+        for db in self.used_databases() {
             for (_, slot) in self.slots(db) {
                 slot.iter().filter_map(|entry| key(db, entry, Seen::At(now))).for_each(|key| all.add(key));
             }

@@ -32,8 +32,8 @@ impl Engine {
         mut take: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut piece = Vec::new();
-        for db in 0..self.databases() {
-            for slot in self.existing_slots(db).into_iter().flatten() {
+        for db in self.used_databases() {
+            for (_, slot) in self.existing_in(db, 0) {
                 for entry in slot.lock().iter() {
                     file::history_entry(
                         &mut piece,
@@ -54,10 +54,10 @@ impl Engine {
     /// Applies such a piece to the keys that still exist. It never changes a value.
     pub fn import_history(&self, now: Timestamp, piece: &[u8]) -> Result<(), BadPiece> {
         let apply = |db, key: &[u8], used| {
-            if db < self.databases() && self.existing_slots(db).is_some() {
+            let place = Place { db, slot: Slot::of_key(key) };
+            if let Some(slot) = self.existing_slot(place) {
                 let hashed = Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() };
-                let place = Place { db, slot: Slot::of_key(key) };
-                self.slot(place).lock().set_used(hashed, place, now, used);
+                slot.lock().set_used(hashed, place, now, used);
             }
         };
         file::history_entries(piece, apply).ok_or(BadPiece::Malformed)

@@ -125,17 +125,11 @@ impl Engine {
     /// watch keys of it hear that they changed; what was there is freed later.
     pub fn replace_slot(&self, cx: &mut Context<'_>, copy: SlotCopy) {
         let SlotCopy { slot, databases: mut new } = copy;
-        // Databases that the copy needs and nobody has used yet.
-        for &db in new.keys() {
-            self.slot(Place { db, slot });
-        }
+        let _needed = Vec::from_iter(new.keys().map(|&db| self.slot(Place { db, slot })));
         let (slots, ()) = self.lock_everywhere(slot, || ());
         let mut old = Vec::new();
         for (place, mut slot) in slots {
             let mut new = new.remove(&place.db).unwrap_or_default();
-            if new.len() > 0 {
-                self.hash().occupied.note(place.slot);
-            }
             slot.touch_live(self.hash(), cx.now);
             slot.swap((self.hash(), place), &mut new, (self.hash(), place));
             slot.touch_live(self.hash(), cx.now);

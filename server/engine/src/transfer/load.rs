@@ -74,7 +74,7 @@ impl Engine {
         loaded.passed_over += reader.skipped();
         loaded.libraries.clone_from(reader.libraries());
         self.load_definitions(definitions, reader.foreign_search().clone());
-        self.hash().occupied.from(0).for_each(|slot| self.serve_anew(cx, slot));
+        self.serve_all_anew(cx);
         Ok(loaded)
     }
 

@@ -4,12 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Args;
-use nuthatch_proto::slot::Slot;
 
 use crate::command::key::{copy_database, move_database};
 use crate::engine::Engine;
 use crate::store::account::{Account, Event, cost};
-use crate::store::slot::Place;
 
 /// The counters of one database.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +28,7 @@ impl Engine {
     pub fn set_accounting(&self, is_on: bool) {
         let mut uncounted = self.uncounted.lock();
         if self.hash().counts_databases.swap(is_on, Relaxed) != is_on {
-            self.databases.count_new(is_on);
+            self.databases.defaults.set_counts_memory(is_on);
             *uncounted = Some((0, 0));
         }
     }
@@ -38,17 +36,16 @@ impl Engine {
     /// Applies [`Self::set_accounting`] to about `budget` more keys; whether any are left.
     pub fn count_memory(&self, mut budget: usize) -> bool {
         let mut uncounted = self.uncounted.lock();
-        let Some((first_db, mut first_slot)) = uncounted.take() else { return false };
+        let Some((first_db, first_slot)) = uncounted.take() else { return false };
         let is_on = self.hash().counts_databases.load(Relaxed);
-        for db in first_db..self.databases() {
-            let slots = self.existing_slots(db).unwrap_or_default().iter().zip(Slot::all());
-            for (cell, slot) in slots.skip(std::mem::take(&mut first_slot)) {
+        for (db, _) in self.databases.used_from(first_db) {
+            for (place, slot) in self.existing_in(db, if db == first_db { first_slot } else { 0 }) {
                 if budget == 0 {
-                    *uncounted = Some((db, slot.index()));
+                    *uncounted = Some((db, place.slot.index()));
                     return true;
                 }
-                let mut data = cell.lock();
-                data.set_counted(self.hash(), Place { db, slot }, is_on);
+                let mut data = slot.lock();
+                data.set_counted(self.hash(), place, is_on);
                 budget = budget.saturating_sub(data.len());
             }
         }
@@ -89,13 +86,8 @@ impl Engine {
 
     /// What [`DatabaseUsage::bytes`] should be, from a pass over all keys.
     pub fn recount_memory(&self, db: usize) -> u64 {
-        let Some(slots) = self.existing_slots(db) else { return 0 };
-        self.hash()
-            .occupied
-            .from(0)
-            .map(|slot| slots[slot.index()].lock().iter().map(cost).sum::<i64>() as u64)
-            .sum::<u64>()
-            + self.index_memory(db)
+        let keys = self.existing_in(db, 0).map(|(_, slot)| slot.lock().iter().map(cost).sum::<i64>() as u64);
+        keys.sum::<u64>() + self.index_memory(db)
     }
 
     /// Sets the hits, misses and evictions of all databases to zero.

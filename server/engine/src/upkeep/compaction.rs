@@ -15,11 +15,11 @@ use smallvec::SmallVec;
 
 use super::defrag::{Defrag, DefragCounts, DefragStep, Scope};
 use crate::base::defrag_pass::Pass;
-use crate::base::{prefetch, work};
+use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::entry::Entry;
-use crate::store::slot::{Place, SlotCell};
+use crate::store::slot::{Place, SlotRef};
 
 /// How many blocks of a slab one step looks at.
 const BATCH: usize = 32;
@@ -38,17 +38,14 @@ const HELD_MAX: usize = 32;
 struct Held(Vec<usize>);
 
 impl Held {
-    fn lock<'a>(&mut self, cell: &'a SlotCell) -> Option<Guard<'a>> {
-        let address = std::ptr::from_ref(cell).addr();
-        if let Some(slot) = cell.try_lock_for(Duration::ZERO) {
+    fn lock<'a>(&mut self, slot: SlotRef<'a>) -> Option<Guard<'a>> {
+        let address = slot.address().addr();
+        let may_wait = self.0.len() < HELD_MAX && !self.0.contains(&address);
+        let timeout = if may_wait { LOCK_TIMEOUT / (1 + self.0.len() as u32) } else { Duration::ZERO };
+        let slot = slot.try_lock_for(timeout);
+        if slot.is_some() {
             self.0.retain(|&held| held != address);
-            return Some(slot);
-        }
-        if self.0.len() == HELD_MAX || self.0.contains(&address) {
-            return None;
-        }
-        let slot = cell.try_lock_for(LOCK_TIMEOUT / (1 + self.0.len() as u32));
-        if slot.is_none() {
+        } else if may_wait {
             self.0.push(address);
         }
         slot
@@ -70,7 +67,8 @@ impl Compaction {
     pub fn new(engine: &Engine, is_stray: fn(usize) -> bool) -> Self {
         let mut walk = Defrag::default();
         walk.pass = Pass::draining(is_stray);
-        let databases = (0..engine.databases()).filter(|&db| engine.existing_slots(db).is_some()).collect();
+        let databases =
+            engine.used_databases().filter(|&db| engine.occupied(db, 0).next().is_some()).collect();
         Self { walk, databases, moved_keys: 0, held: Held::default() }
     }
 
@@ -96,7 +94,7 @@ impl Compaction {
         for (index, block) in bytes.chunks_exact(size).enumerate() {
             if let Some(key) = Entry::key_in(block) {
                 let slot = Slot::of_key(key);
-                prefetch::value(engine.slot(Place { db: self.databases[0], slot }));
+                engine.prefetch_slot(Place { db: self.databases[0], slot });
                 hints.push((slot, key, start + index * size));
             }
         }
@@ -116,7 +114,8 @@ impl Compaction {
     fn move_entry(&mut self, engine: &Engine, slot: Slot, key: &[u8], address: usize) -> bool {
         let hash = engine.hash().of(key);
         for (index, &db) in self.databases.iter().enumerate() {
-            if let Some(mut data) = self.held.lock(engine.slot(Place { db, slot }))
+            if let Some(mut data) =
+                engine.existing_slot(Place { db, slot }).and_then(|slot| self.held.lock(slot))
                 && data.relocate(hash, key, address)
             {
                 self.databases[..=index].rotate_right(1);

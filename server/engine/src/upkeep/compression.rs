@@ -114,7 +114,7 @@ impl Engine {
         }
         // Other threads must not see it on with the signals of an earlier time, which could let them evict.
         compression.is_on.store(false, Relaxed);
-        for db in (0..self.databases()).filter(|&db| self.existing_slots(db).is_some()) {
+        for db in self.used_databases() {
             compression.database(db).reset();
         }
         compression.is_on.store(is_on, Release);
@@ -159,7 +159,7 @@ impl Engine {
 
     /// About how many more bytes compression would save. Takes tens of milliseconds for each database.
     pub fn estimate_compression(&self) -> u64 {
-        (0..self.databases()).map(|db| training::estimate(self, db)).sum()
+        self.used_databases().map(|db| training::estimate(self, db)).sum()
     }
 }
 

@@ -7,7 +7,7 @@ use crate::base::defrag_pass::Pass;
 use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::store::slot::{Place, SlotCell};
+use crate::store::slot::{Place, SlotRef};
 use crate::store::table::Position;
 
 /// How often a locked slot is tried before the walk goes on without it.
@@ -82,15 +82,15 @@ pub struct Defrag {
 impl Defrag {
     /// Works on one slot, for about as long as it takes to look at `effort` blocks.
     pub fn step(&mut self, engine: &Engine, effort: usize) -> DefragStep {
-        self.step_with(engine, effort, SlotCell::try_lock, ATTEMPTS)
+        self.step_with(engine, effort, SlotRef::try_lock, ATTEMPTS)
     }
 
     /// The same with another way to lock a slot, which is left out after `attempts` failures.
-    pub(super) fn step_with(
+    pub(super) fn step_with<'e>(
         &mut self,
-        engine: &Engine,
+        engine: &'e Engine,
         effort: usize,
-        lock: impl FnOnce(&SlotCell) -> Option<Guard<'_>>,
+        lock: impl FnOnce(SlotRef<'e>) -> Option<Guard<'e>>,
         attempts: u32,
     ) -> DefragStep {
         if self.db == engine.databases() {
@@ -100,10 +100,9 @@ impl Defrag {
             self.db = 0;
             return DefragStep::Counted { sparse_bytes: self.pass.begin_moving() };
         }
-        let slot = engine.hash().occupied.from(self.slot).next();
-        let found = slot.and_then(|slot| Some((slot, engine.existing_slot(Place { db: self.db, slot })?)));
-        let Some((slot, cell)) = found else {
-            self.db += 1;
+        let existing = |slot| Some((slot, engine.existing_slot(Place { db: self.db, slot })?));
+        let Some((slot, cell)) = engine.occupied(self.db, self.slot).find_map(existing) else {
+            self.db = engine.databases.used_from(self.db + 1).next().map_or(engine.databases(), |(db, _)| db);
             self.go_to(0);
             return DefragStep::More;
         };

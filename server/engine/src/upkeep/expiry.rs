@@ -80,12 +80,11 @@ impl Engine {
         let mut budget = Budget { hints, moves: MOVES_PER_STEP };
         // A long cascade in one database must not delay the others.
         let first = cx.rng.below(self.databases.len());
-        for db in (first..self.databases.len()).chain(0..first) {
-            if let Some(wheels) = self.wheels(db) {
-                wheels.follow_due(cx, &mut budget, |cx, slot, hint| {
-                    self.follow_hint(cx, Place { db, slot }, hint)
-                });
-            }
+        let earlier = self.databases.used_from(0).take_while(|&(db, _)| db < first);
+        for (db, database) in self.databases.used_from(first).chain(earlier) {
+            database
+                .wheels
+                .follow_due(cx, &mut budget, |cx, slot, hint| self.follow_hint(cx, Place { db, slot }, hint));
         }
         Expired {
             hints: hints - budget.hints,
@@ -96,8 +95,8 @@ impl Engine {
 
     /// Whether [`Self::expire_due`] may find work by that time, if nothing is written meanwhile.
     pub fn may_expire_by(&self, time: Timestamp) -> bool {
-        let mut databases = (0..self.databases.len()).filter_map(|db| self.databases.existing(db));
-        !self.hash().is_passive() && databases.any(|database| database.wheels.may_be_due_by(time))
+        !self.hash().is_passive()
+            && self.databases.used_from(0).any(|(_, database)| database.wheels.may_be_due_by(time))
     }
 
     /// Forgets what it knows of deadlines that are none any more, where most are: in place of [`Self::expire_due`], for a
@@ -112,8 +111,10 @@ impl Engine {
         self.retry_cleanups();
         let _step = work::Step::begin("a wheel's rebuild");
         let _no_swap = self.swapping.read();
-        let mut databases = (0..self.databases.len()).filter_map(|db| self.databases.existing(db));
-        databases.any(|database| database.wheels.rebuild(now, self.hash(), &database.slots))
+        self.databases.used_from(0).any(|(db, database)| {
+            let existing = |slot| Some((slot, self.existing_slot(Place { db, slot })?));
+            database.wheels.rebuild(now, self.hash(), &|first| self.occupied(db, first).find_map(existing))
+        })
     }
 
     /// Removes what has expired where a hint points, or returns after how many milliseconds to try again.

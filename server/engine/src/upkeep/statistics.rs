@@ -42,8 +42,7 @@ impl Report<'_> {
     /// See [`Engine::stale_percentages`].
     pub fn stale_percentages(&self, now: Timestamp) -> [f64; 2] {
         let mut counts = [(0_u32, 0_u32); 2];
-        let used = (0..self.engine.databases()).filter(|&db| self.engine.existing_slots(db).is_some());
-        for (_, data) in used.flat_map(|db| self.slots(db).take(SAMPLED_SLOTS)) {
+        for (_, data) in self.engine.used_databases().flat_map(|db| self.slots(db).take(SAMPLED_SLOTS)) {
             data.scan(0, |entry| {
                 let hash =
                     if let ValueRef::Object(object) = entry.value() { object.expiring() } else { None };

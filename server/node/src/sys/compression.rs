@@ -105,7 +105,7 @@ impl Control {
         let pressure = |db| pressure(engine, maxmemory, rules, db);
         let replacement = self.replacement.lock().clone();
         let has_worked = compressor.step(replacement.as_deref().unwrap_or(engine), clock::now(), pressure);
-        let pending = (0..engine.databases()).filter(|&db| engine.can_compress(Some(db), Demand::Load));
+        let pending = engine.used_databases().filter(|&db| engine.can_compress(Some(db), Demand::Load));
         let pending_limit =
             pending.map(pressure).filter(|own| own.used > own.limit).map(|own| own.limit).min();
         Outcome { has_worked, pending_limit }

@@ -62,7 +62,7 @@ impl KeySizes {
 
 fn scan(engine: &Engine) -> Fields {
     let mut fields = Vec::new();
-    for db in (0..engine.databases()).filter(|&db| engine.has_database(db)) {
+    for db in engine.used_databases() {
         let mut histograms = NAMES.map(|(kind, name)| (kind, name, BTreeMap::<_, u64>::new()));
         engine.visit_lengths(db, |kind, len| {
             if let Some((.., bins)) = histograms.iter_mut().find(|(own, ..)| *own == kind) {

@@ -50,7 +50,8 @@ fn an_object_moves_with_its_entry() {
 fn an_encoding_moves_with_its_entry_and_is_dropped_once() {
     let dictionary = Encoder::untrained(Arc::default()).dictionary;
     for frame in [&[7; 20][..], &[7; 50_000]] {
-        let encoding = Encoding::new(&dictionary, 100_000, Streak::default());
+        let encoding =
+            Encoding::new(&dictionary, encoding::Contents::string(100_000).unwrap(), Streak::default());
         encoding.count(frame, 1);
         let mut entry = Entry::build_encoded(b"k", Body::string(frame, None), None, Some(encoding));
         entry.set_deadline(Some(Timestamp(5)));

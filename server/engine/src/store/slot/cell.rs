@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::SlotData;
 use crate::base::switch_point;
-use crate::store::mark::{Backoff, Holder, OnBusy};
+use crate::store::mark::{Backoff, OnBusy};
 
 /// A slot that stays locked for this time is busy.
 const BUSY_AFTER: Duration = Duration::from_millis(1);
@@ -34,24 +34,16 @@ impl SlotCell {
     }
 
     #[inline]
-    pub(crate) fn lock(&self) -> MutexGuard<'_, SlotData> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SlotData> {
         self.mutex().lock()
     }
 
-    /// None if it is locked or reserved.
-    #[inline]
-    pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.mutex().try_lock().filter(|slot| slot.mark.is_free())
-    }
-
-    /// None if a slow command has it. It may be reserved.
-    #[inline]
-    pub(crate) fn lock_unless_busy(&self) -> Option<MutexGuard<'_, SlotData>> {
-        self.lock_or(OnBusy::Defer)
+    pub(super) fn is_vacant(&mut self) -> bool {
+        self.data.get_mut().is_vacant()
     }
 
     #[inline]
-    pub(crate) fn lock_or(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
+    pub(super) fn lock_or(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
         self.mutex().try_lock().or_else(|| self.lock_contended(on_busy))
     }
 
@@ -70,36 +62,8 @@ impl SlotCell {
         slot
     }
 
-    /// None if it stays locked for that time. It may be reserved.
-    pub(crate) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        if time.is_zero() { self.mutex().try_lock() } else { self.mutex().try_lock_for(time) }
-    }
-
-    /// None if it stays locked for that time, or reserved for more than a moment.
     #[inline]
-    pub(crate) fn lock_within(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        let mut backoff = Backoff::BRIEF;
-        loop {
-            match self.mutex().try_lock_for(time)? {
-                slot if slot.mark.is_free() => return Some(slot),
-                reserved => drop(reserved),
-            }
-            backoff.spin()?;
-        }
-    }
-
-    pub(crate) fn lock_unless_reserved(
-        &self,
-        own: Holder,
-        on_busy: OnBusy,
-        mut backoff: Backoff,
-    ) -> Option<MutexGuard<'_, SlotData>> {
-        loop {
-            match self.lock_or(on_busy)? {
-                slot if !slot.mark.excludes(own) => return Some(slot),
-                reserved => drop(reserved),
-            }
-            backoff.spin()?;
-        }
+    pub(super) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
+        if time.is_zero() { self.mutex().try_lock() } else { self.mutex().try_lock_for(time) }
     }
 }

@@ -1,13 +1,14 @@
 //! Replaces a wheel of mostly stale hints with one that is filled from the keys, a slice at a time.
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
-use super::wheel::Wheel;
+use super::wheel::{GROUP_BITS, Wheel};
 use super::{Hints, hint};
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::shared::KeyHash;
-use crate::store::slot::SlotCell;
+use crate::store::slot::SlotRef;
 use crate::value::Hash;
 
 /// How often a wheel is compared with its slots, in milliseconds.
@@ -19,6 +20,11 @@ pub(crate) const COMPARE_FROM: usize = 2048;
 /// About how many keys a step reads, and how many hints it frees.
 const KEYS_PER_STEP: usize = 512;
 const HINTS_PER_STEP: usize = 4096;
+
+const GROUP_LEN: usize = 1 << GROUP_BITS;
+
+/// The first slot that may have keys, from an index on.
+pub(super) type NextSlot<'f, 'e> = &'f dyn Fn(usize) -> Option<(Slot, SlotRef<'e>)>;
 
 pub(super) enum Rebuild {
     Idle {
@@ -45,7 +51,7 @@ impl Rebuild {
         now: Timestamp,
         hasher: &KeyHash,
         hints: &Mutex<Hints>,
-        slots: &[SlotCell],
+        slots: NextSlot<'_, '_>,
     ) -> bool {
         match self {
             Self::Idle { compared } => {
@@ -58,11 +64,16 @@ impl Rebuild {
                 hints.is_incomplete = false;
                 *self = Self::Filling { slot: 0, cursor: 0 };
             }
-            Self::Filling { slot, cursor } if *slot < slots.len() => {
+            Self::Filling { slot, cursor } if *slot < GROUP_LEN => {
                 let mut keys = 0;
-                while keys < KEYS_PER_STEP
-                    && let Some(cell) = slots.get(*slot)
-                {
+                while keys < KEYS_PER_STEP && *slot < GROUP_LEN {
+                    let Some((next, cell)) = slots(*slot) else {
+                        *slot = GROUP_LEN;
+                        break;
+                    };
+                    if std::mem::replace(slot, next.index() % GROUP_LEN) != *slot {
+                        *cursor = 0;
+                    }
                     let Some(data) = cell.lock_unless_busy() else { return keys > 0 };
                     if data.timed() == 0 {
                         *cursor = 0;
@@ -92,18 +103,23 @@ impl Rebuild {
     }
 }
 
-fn is_due(now: Timestamp, compared: &mut Timestamp, hints: &Mutex<Hints>, slots: &[SlotCell]) -> bool {
+fn is_due(now: Timestamp, compared: &mut Timestamp, hints: &Mutex<Hints>, slots: NextSlot<'_, '_>) -> bool {
     let hints = hints.lock();
     if hints.is_incomplete || hints.wheel.as_ref().is_some_and(|wheel| wheel.is_on_other_clock(now)) {
         return true;
     }
     let len = hints.len();
     drop(hints);
-    if len < COMPARE_FROM || now.0.abs_diff(compared.0) < COMPARE_EVERY {
+    if len == 0 || now.0.abs_diff(compared.0) < COMPARE_EVERY {
         return false;
     }
     *compared = now;
-    let timed: Option<usize> = slots.iter().map(|cell| Some(cell.lock_unless_busy()?.timed())).sum();
+    // A database that has lost its keys does not keep their hints.
+    if len < COMPARE_FROM {
+        return slots(0).is_none();
+    }
+    let all = std::iter::successors(slots(0), |(slot, _)| slots(slot.index() % GROUP_LEN + 1));
+    let timed: Option<usize> = all.map(|(_, cell)| Some(cell.lock_unless_busy()?.timed())).sum();
     timed.is_some_and(|timed| len > 2 * timed + COMPARE_FROM / 2)
 }
 

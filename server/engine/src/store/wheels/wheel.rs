@@ -88,20 +88,16 @@ impl Drop for Chunk {
 }
 
 /// One level: its positions, and which of them have hints.
+#[derive(Default)]
 struct Level {
     occupied: u128,
-    positions: [Option<Box<Chunk>>; POSITIONS],
-}
-
-impl Default for Level {
-    fn default() -> Self {
-        Self { occupied: 0, positions: std::array::from_fn(|_| None) }
-    }
+    /// Absent while it has no hints, so that a wheel of few is small.
+    positions: Option<Box<[Option<Box<Chunk>>; POSITIONS]>>,
 }
 
 impl Level {
     fn push(&mut self, position: usize, hint: Packed) {
-        let head = &mut self.positions[position];
+        let head = &mut self.positions.get_or_insert_with(|| Box::new([const { None }; POSITIONS]))[position];
         match head {
             Some(chunk) if chunk.len < CHUNK => {
                 chunk.hints[chunk.len] = hint;
@@ -117,7 +113,7 @@ impl Level {
     }
 
     fn pop(&mut self, position: usize) -> Option<Packed> {
-        let head = &mut self.positions[position];
+        let head = &mut self.positions.as_mut()?[position];
         let chunk = head.as_mut()?;
         work::visit(1);
         // A chunk in the list has at least one hint.
@@ -128,6 +124,9 @@ impl Level {
             if head.is_none() {
                 self.occupied &= !(1 << position);
             }
+        }
+        if self.occupied == 0 {
+            self.positions = None;
         }
         Some(hint)
     }

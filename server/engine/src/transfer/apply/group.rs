@@ -92,7 +92,6 @@ impl Engine {
     /// Holds no lock while it waits for a script, which may need another of these slots.
     fn lock_group(&self, places: &[Place], timeout: Option<Duration>) -> Option<Guards<'_>> {
         debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
-        places.iter().for_each(|place| self.databases.ensure(place.db));
         let lock = |&place: &Place| match timeout {
             Some(timeout) => self.slot(place).lock_within(timeout),
             None => self.lock_slot_unless_reserved(Holder::NONE, place).ok(),

@@ -11,7 +11,7 @@ use crate::value::Kind;
 impl Engine {
     /// Whether a database has ever been used.
     pub fn has_database(&self, db: usize) -> bool {
-        self.existing_slots(db).is_some()
+        self.databases.existing(db).is_some()
     }
 
     /// Visits about `count` keys of a slot from a cursor on, each with its type and its bytes. Returns the next

@@ -15,7 +15,7 @@ fn copy(address: usize, bytes: &mut [u8]) -> bool {
 
 fn blocks(engine: &Engine) -> Vec<Draining> {
     let mut blocks = Vec::new();
-    for slot in (0..engine.databases()).filter_map(|db| engine.existing_slots(db)).flatten() {
+    for (_, slot) in engine.existing_slots() {
         for entry in slot.lock().iter() {
             let start = entry.address().addr();
             let block_size = usable_size(entry.prefetch_body());
@@ -95,8 +95,8 @@ fn the_walks_empty_slabs_that_cannot_be_copied() {
 fn a_held_slot_is_waited_for_once() {
     let bench = filled();
     let all = blocks(&bench.engine);
-    let cell = bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"crowded") });
-    let slot = cell.lock();
+    let cell = || bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"crowded") });
+    let slot = cell().lock();
     let mut compaction = Compaction::new(&bench.engine, |_| false);
     for block in &all {
         compaction.move_entries(&bench.engine, &mut block.clone(), copy);
@@ -104,5 +104,5 @@ fn a_held_slot_is_waited_for_once() {
     assert_eq!(compaction.take_counts().key_hits as usize, all.len() - slot.len());
     assert_eq!(compaction.held.0.len(), 1);
     drop(slot);
-    assert!(compaction.held.lock(cell).is_some() && compaction.held.0.is_empty());
+    assert!(compaction.held.lock(cell()).is_some() && compaction.held.0.is_empty());
 }

@@ -67,9 +67,9 @@ impl Sweep {
         };
         let mut effort = 0;
         while effort < STEP {
-            let Some(slot) = hash.occupied.from(self.slot).next() else { return false };
+            let existing = |slot| Some((slot, engine.existing_slot(Place { db, slot })?));
+            let Some((slot, cell)) = engine.occupied(db, self.slot).find_map(existing) else { return false };
             let place = Place { db, slot };
-            let Some(cell) = engine.existing_slot(place) else { return false };
             let Some(mut data) = cell.lock_unless_busy() else { return true };
             let mut due = SmallVec::<[_; 16]>::new();
             self.cursor = data.scan(if slot.index() == self.slot { self.cursor } else { 0 }, |entry| {

@@ -103,15 +103,17 @@ fn scale(amount: u64, numerator: u64, denominator: u64) -> u64 {
 impl Sample {
     fn of(engine: &Engine, db: usize, rng: &mut Rng) -> Self {
         let mut sample = Self::default();
-        let Some(slots) = engine.existing_slots(db) else { return sample };
+        if engine.occupied(db, 0).next().is_none() {
+            return sample;
+        }
         // Also for the weights and the new dictionary.
         sample.charge.add(2 * SAMPLE_MAX);
         sample.values.reserve_exact(SAMPLE_MAX);
         let mut weights = Weights::default();
         // One command may hold thousands of locks, and the memory controller runs on this thread.
         let mut has_timed_out = false;
-        for slot in engine.hash().occupied.from(0) {
-            let cell = &slots[slot.index()];
+        for slot in engine.occupied(db, 0) {
+            let Some(cell) = engine.existing_slot(Place { db, slot }) else { continue };
             let data = cell.try_lock_for(if has_timed_out { Duration::ZERO } else { LOCK_TIMEOUT });
             has_timed_out |= data.is_none();
             weights.push(Place { db, slot }, data.map_or(0, |data| data.len()));
@@ -121,7 +123,7 @@ impl Sample {
         for _ in 0..DRAWS_MAX.min(4 * weights.keys()) {
             let has_space = sample.values.len() + VALUE_MAX <= SAMPLE_MAX && sample.size < READ_MAX;
             let Some(place) = weights.draw(rng).filter(|_| has_space) else { break };
-            let Some(slot) = slots[place.slot.index()].try_lock_for(LOCK_TIMEOUT) else { break };
+            let Some(slot) = engine.slot(place).try_lock_for(LOCK_TIMEOUT) else { break };
             let _step = work::Step::begin("sampling for a dictionary");
             let Some(entry) = slot.random(rng.next_u64(), |_| true) else { continue };
             if let Some(Encoding { dictionary, .. }) = entry.encoding()

@@ -148,14 +148,13 @@ impl Chart {
         // Whoever is refused for want of keys that expire comes here each time: that must cost little.
         let has_any =
             |db: &usize| among == Among::All || engine.wheels(*db).is_some_and(|wheels| !wheels.is_empty());
-        for db in self.db.map_or(0..engine.databases(), |db| db..db + 1).filter(has_any) {
-            for place in engine.hash().occupied.from(0).map(|slot| Place { db, slot }) {
-                if engine.existing_slot(place).is_none() {
-                    break;
-                }
+        let databases = engine.databases.used_from(self.db.unwrap_or(0)).map(|(db, _)| db);
+        for db in databases.take_while(|&db| self.db.is_none_or(|own| own == db)).filter(has_any) {
+            for place in engine.occupied(db, 0).map(|slot| Place { db, slot }) {
+                let Some(slot) = engine.existing_slot(place) else { continue };
                 // One command may hold thousands of slots.
                 let may_wait = skipped == 0 || self.in_use.is_some();
-                let data = if may_wait { self.lock(engine, place) } else { engine.slot(place).try_lock() };
+                let data = if may_wait { self.lock(engine, place) } else { slot.try_lock() };
                 let Some(data) = data else {
                     skipped += 1;
                     counts.shut = true;

@@ -238,10 +238,14 @@ impl Engine {
         while draws.len() < count.min(DRAWS_MAX)
             && let Some(place) = chart.draw(self, among, rng)
         {
-            prefetch::value(self.slot(place));
+            self.prefetch_slot(place);
             draws.push(Draw { place, dice: rng.next_u64(), is_independent });
         }
-        let unlocked = || draws.iter().filter_map(|draw| Some((draw, self.slot(draw.place).try_lock()?)));
+        let unlocked = || {
+            draws
+                .iter()
+                .filter_map(|draw| Some((draw, self.databases.permanent_slot(draw.place)?.try_lock()?)))
+        };
         if !is_independent {
             unlocked().for_each(|(draw, slot)| slot.prefetch_bucket(draw.dice));
         }

@@ -60,7 +60,7 @@ impl Metric {
         let usage = &call.handle.replication().usage;
         match self {
             Self::Keys => call.count_keys(slot) as u64,
-            Self::Memory => (0..call.node.engine.databases()).map(|db| memory(call, db, slot)).sum(),
+            Self::Memory => call.node.engine.used_databases().map(|db| memory(call, db, slot)).sum(),
             Self::Cost(cost @ Cost::Nanoseconds) => usage.get(slot, cost) / 1000,
             Self::Cost(cost @ (Cost::BytesIn | Cost::BytesOut | Cost::Requests)) => usage.get(slot, cost),
         }

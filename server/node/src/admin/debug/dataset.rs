@@ -28,7 +28,7 @@ pub(super) fn digest(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
 pub(super) fn hidden_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let engine = &call.node.engine;
     let hidden = Slot::all().filter(|&slot| !engine.serves(slot));
-    let in_slot = |slot| (0..engine.databases()).map(|db| engine.count_keys_in_slot(db, slot)).sum::<usize>();
+    let in_slot = |slot| engine.used_databases().map(|db| engine.count_keys_in_slot(db, slot)).sum::<usize>();
     reply.count(hidden.map(in_slot).sum());
 }
 

@@ -52,7 +52,7 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     let engine = &source.node.engine;
     page.field(
         "used_memory_search_indexes",
-        (0..engine.databases()).map(|db| engine.index_memory(db)).sum::<u64>(),
+        engine.used_databases().map(|db| engine.index_memory(db)).sum::<u64>(),
     );
     page.bytes("lua_memory_limit", settings.lua_memory_limit as u64);
     page.bytes("maxmemory", settings.maxmemory);

@@ -298,7 +298,7 @@ impl Gates {
         *state = State { open: false, held: true, ..*state };
         let _turn = self.seat.turn();
         self.engine.set_gate(slot, Gate::Shut);
-        (0..self.engine.databases()).all(|db| self.engine.count_keys_in_slot(db, slot) == 0)
+        self.engine.used_databases().all(|db| self.engine.count_keys_in_slot(db, slot) == 0)
     }
 
     /// The proposal has an outcome: the gate follows the topology again, with [`Gates::open_gained`].
@@ -314,7 +314,7 @@ fn sweep(engine: &Engine, departures: &Departures, reclaimer: &Reclaimer<Removed
     departures.begin(engine, slot);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
     let mut context = Context::with_sink(clock::now(), departures, &mut stats, &mut rng);
-    for db in 0..engine.databases() {
+    for db in engine.used_databases() {
         if let Some(removed) = engine.flush_slot(&mut context, db, slot) {
             tracing::debug!(%slot, keys = removed.keys(), "Deleted the keys of a slot that another node now owns");
             reclaimer.free(removed);

@@ -100,7 +100,7 @@ impl Primary for LocalPrimary<'_> {
     }
 
     fn has_keys(&self, slot: Slot) -> bool {
-        (0..self.engine.databases()).any(|db| self.engine.count_keys_in_slot(db, slot) > 0)
+        self.engine.used_databases().any(|db| self.engine.count_keys_in_slot(db, slot) > 0)
     }
 
     fn written(&self, slot: Slot) -> u64 {

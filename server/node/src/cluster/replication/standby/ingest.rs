@@ -89,7 +89,7 @@ impl LocalPrimary<'_> {
     fn flushes(&self, slots: &[Slot]) -> io::Result<Vec<u8>> {
         let mut records = Vec::new();
         for &slot in slots {
-            for db in (0..self.engine.databases()).filter(|db| self.engine.count_keys_in_slot(*db, slot) > 0)
+            for db in self.engine.used_databases().filter(|db| self.engine.count_keys_in_slot(*db, slot) > 0)
             {
                 record::append(&mut records, db, slot, &Effect::FlushSlot).map_err(io::Error::other)?;
             }

@@ -149,7 +149,7 @@ impl LocalPrimary<'_> {
         self.effects.clock.with_context(&NoEffects, |cx| {
             let is_built = copy.all(|records| scratch.apply(cx, records).is_ok());
             let memory = if is_built { scratch.slot_memory(slot) } else { u64::MAX };
-            (0..scratch.databases()).for_each(|db| drop(scratch.flush_slot(cx, db, slot)));
+            scratch.used_databases().for_each(|db| drop(scratch.flush_slot(cx, db, slot)));
             memory
         })
     }

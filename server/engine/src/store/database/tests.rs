@@ -1,0 +1,82 @@
+//! Slots of later databases come and go, and behave as if they had always been there.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::*;
+use crate::testing::Bench;
+
+fn allocated(bench: &Bench, db: usize) -> usize {
+    bench.engine.occupied(db, 0).count()
+}
+
+#[test]
+fn reads_allocate_no_database() {
+    let mut bench = Bench::new();
+    bench.db = 1;
+    for command in ["GET a", "HGETALL a", "TTL a", "EXISTS a", "DBSIZE", "SCAN 0", "KEYS *", "RANDOMKEY"] {
+        bench.run(command);
+        assert!(!bench.engine.has_database(1), "{command}");
+    }
+}
+
+#[test]
+fn slots_go_with_their_keys() {
+    let mut bench = Bench::new();
+    bench.db = 1;
+    for removal in ["DEL a b", "FLUSHDB", "SWAPDB 1 2"] {
+        bench.check("MSET a 1 b 2", "+OK");
+        assert_eq!(allocated(&bench, 1), 8);
+        bench.run("MGET c d e");
+        bench.run(removal);
+        assert_eq!(allocated(&bench, 1), 0, "{removal}");
+    }
+    assert_eq!(allocated(&bench, 2), 8);
+}
+
+#[test]
+fn a_slot_that_does_not_exist_has_the_gate_and_the_mark_of_the_others() {
+    let bench = Bench::new();
+    let place = Place { db: 1, slot: Slot::of_key(b"a") };
+    let engine = &bench.engine;
+    assert!(engine.try_shut(place.slot));
+    assert_eq!(engine.slot(place).lock().gate, Gate::Shut);
+    engine.set_gate(place.slot, Gate::Open);
+    assert_eq!(engine.slot(place).lock().gate, Gate::Open);
+    engine.reserve_all(&mut engine.reservation()).unwrap();
+    assert!(engine.slot(place).try_lock().is_none());
+}
+
+#[test]
+fn a_database_with_many_keys_keeps_its_slots() {
+    let mut bench = Bench::new();
+    bench.db = 1;
+    let keys =
+        (0..).map(|number| format!("k{number}")).filter(|key| Slot::of_key(key.as_bytes()).index() < 256);
+    for key in keys.take(256 * 16) {
+        bench.check(&format!("SET {key} 1"), "+OK");
+    }
+    assert!(bench.engine.databases.permanent_slot(Place { db: 1, slot: Slot::new(0).unwrap() }).is_some());
+    bench.check("FLUSHDB", "+OK");
+    assert_eq!(allocated(&bench, 1), 256);
+}
+
+#[test]
+fn a_slot_has_one_holder_although_threads_free_and_allocate_it() {
+    let databases = Databases::new(2);
+    let is_held = [(); 8].map(|()| AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        for thread in 0..4 {
+            let (databases, is_held) = (&databases, &is_held);
+            scope.spawn(move || {
+                for round in 0..20_000 {
+                    let index = (round * (thread + 1)) % is_held.len();
+                    let _slot =
+                        databases.slot(Place { db: 1, slot: Slot::new(index as u16).unwrap() }).lock();
+                    assert!(!is_held[index].swap(true, Relaxed));
+                    is_held[index].store(false, Relaxed);
+                }
+            });
+        }
+    });
+    assert_eq!(databases.get_or_create(1).slots.from(0).count(), 0);
+}

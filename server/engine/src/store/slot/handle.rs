@@ -1,0 +1,255 @@
+//! A reference to a slot, and its lock.
+//!
+//! A [sparse](super::sparse) slot may be freed and allocated again whenever it is empty. So an empty one has no gate, hooks or mark of
+//! its own, and takes them from the [`Defaults`] each time it is locked. Whoever changes those then visits the slots that exist.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize, fence};
+use std::time::Duration;
+
+use nuthatch_proto::slot::Slot;
+use parking_lot::MutexGuard;
+
+use super::sparse::{Pin, Pinned, SparseSlots};
+use super::{Gate, SlotCell, SlotData};
+use crate::store::mark::{Backoff, Holder, OnBusy};
+use crate::store::meter::Hooks;
+
+/// A slot with so many keys makes its range permanent: the range's slots then take little beside their keys.
+const PERMANENT_FROM: usize = 16;
+
+/// A slot's gate in all databases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GateState {
+    Open,
+    /// It is shut in some of them.
+    Closing,
+    Shut,
+}
+
+/// The state of all empty sparse slots.
+pub(crate) struct Defaults {
+    gates: Box<[AtomicU8]>,
+    /// The script that has reserved all slots.
+    holder: AtomicU32,
+    counts_memory: AtomicBool,
+    permanent_ranges: AtomicUsize,
+}
+
+impl Default for Defaults {
+    fn default() -> Self {
+        Self {
+            gates: Slot::all().map(|_| AtomicU8::new(GateState::Open as u8)).collect(),
+            holder: AtomicU32::new(Holder::NONE.0),
+            counts_memory: AtomicBool::new(false),
+            permanent_ranges: AtomicUsize::new(0),
+        }
+    }
+}
+
+impl Defaults {
+    #[inline]
+    pub(crate) fn is(&self, slot: Slot, state: GateState) -> bool {
+        self.gates[slot.index()].load(SeqCst) == state as u8
+    }
+
+    pub(crate) fn set_gate(&self, slot: Slot, state: GateState) {
+        self.gates[slot.index()].store(state as u8, SeqCst);
+        fence(SeqCst);
+    }
+
+    pub(crate) fn set_holder(&self, holder: Holder) {
+        self.holder.store(holder.0, SeqCst);
+        fence(SeqCst);
+    }
+
+    pub(crate) fn set_counts_memory(&self, counts: bool) {
+        self.counts_memory.store(counts, SeqCst);
+        fence(SeqCst);
+    }
+}
+
+/// Where a sparse slot takes its state from.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'e> {
+    pub(crate) defaults: &'e Defaults,
+    /// Of its database.
+    pub(crate) has_indexes: &'e AtomicBool,
+    pub(crate) slot: Slot,
+}
+
+impl Source<'_> {
+    fn apply(self, data: &mut SlotData) {
+        data.gate = if self.defaults.is(self.slot, GateState::Open) { Gate::Open } else { Gate::Shut };
+        data.hooks.set(Hooks::ACCOUNT, self.defaults.counts_memory.load(SeqCst));
+        data.hooks.set(Hooks::INDEXES, self.has_indexes.load(SeqCst));
+    }
+
+    /// An empty slot that stands in for one that does not exist, for a read.
+    pub(crate) fn stand_in(self) -> SlotCell {
+        let cell = SlotCell::default();
+        self.apply(&mut cell.lock());
+        cell
+    }
+}
+
+/// A slot that is not locked yet.
+pub(crate) struct SlotRef<'e> {
+    cell: &'e SlotCell,
+    pin: Option<Pin<'e>>,
+    source: Option<Source<'e>>,
+}
+
+/// A locked slot.
+pub(crate) struct Guard<'e> {
+    /// It is unlocked before the pin goes.
+    data: MutexGuard<'e, SlotData>,
+    pin: Option<Pin<'e>>,
+}
+
+impl Deref for Guard<'_> {
+    type Target = SlotData;
+
+    #[inline]
+    fn deref(&self) -> &SlotData {
+        &self.data
+    }
+}
+
+impl DerefMut for Guard<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut SlotData {
+        &mut self.data
+    }
+}
+
+impl Guard<'_> {
+    /// Lets a thread that waits for the slot go first.
+    pub(crate) fn unlock_fair(mut self) {
+        MutexGuard::bump(&mut self.data);
+    }
+}
+
+impl Drop for Guard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(pin) = &self.pin
+            && self.data.is_vacant()
+        {
+            pin.note_vacant();
+        }
+    }
+}
+
+impl<'e> SlotRef<'e> {
+    /// One that has its own state, and lasts.
+    #[inline]
+    pub(crate) fn fixed(cell: &'e SlotCell) -> Self {
+        Self { cell, pin: None, source: None }
+    }
+
+    /// A sparse slot, only to be looked at, if that needs no pin.
+    #[inline]
+    pub(crate) fn permanent(slots: &'e SparseSlots, slot: Slot) -> Option<Self> {
+        slots.permanent(slot).map(Self::fixed)
+    }
+
+    pub(crate) fn existing(slots: &'e SparseSlots, source: Source<'e>) -> Option<Self> {
+        slots.existing(source.slot).map(|pinned| Self::sparse(pinned, source))
+    }
+
+    #[inline]
+    pub(crate) fn created(slots: &'e SparseSlots, source: Source<'e>) -> Self {
+        Self::sparse(slots.get_or_create(source.slot), source)
+    }
+
+    #[inline]
+    fn sparse((cell, pin): Pinned<'e>, source: Source<'e>) -> Self {
+        Self { cell, pin, source: Some(source) }
+    }
+
+    #[inline]
+    pub(crate) fn address(&self) -> *const SlotCell {
+        self.cell
+    }
+
+    #[inline]
+    fn prepare(&self, mut data: MutexGuard<'e, SlotData>) -> MutexGuard<'e, SlotData> {
+        let Some(source) = self.source else { return data };
+        if data.len() == 0 && data.mark.is_free() {
+            source.apply(&mut data);
+            data.mark.take(Holder(source.defaults.holder.load(SeqCst)));
+        } else if let Some(pin) = self.pin.as_ref().filter(|_| data.len() >= PERMANENT_FROM) {
+            pin.keep_range(&source.defaults.permanent_ranges);
+        }
+        data
+    }
+
+    /// Gives the pin to the guard, if `lock` has got one.
+    #[inline]
+    fn guard(self, lock: impl FnOnce(&Self) -> Option<MutexGuard<'e, SlotData>>) -> Option<Guard<'e>> {
+        lock(&self).map(|data| Guard { data, pin: self.pin })
+    }
+
+    #[inline]
+    pub(crate) fn lock(self) -> Guard<'e> {
+        Guard { data: self.prepare(self.cell.lock()), pin: self.pin }
+    }
+
+    /// None if it is locked or reserved.
+    #[inline]
+    pub(crate) fn try_lock(self) -> Option<Guard<'e>> {
+        self.try_lock_for(Duration::ZERO).filter(|slot| slot.mark.is_free())
+    }
+
+    /// None if a slow command has it. It may be reserved.
+    #[inline]
+    pub(crate) fn lock_unless_busy(self) -> Option<Guard<'e>> {
+        self.lock_or(OnBusy::Defer)
+    }
+
+    #[inline]
+    pub(crate) fn lock_or(self, on_busy: OnBusy) -> Option<Guard<'e>> {
+        self.guard(|slot| Some(slot.prepare(slot.cell.lock_or(on_busy)?)))
+    }
+
+    /// None if it stays locked for that time. It may be reserved.
+    #[inline]
+    pub(crate) fn try_lock_for(self, time: Duration) -> Option<Guard<'e>> {
+        self.guard(|slot| Some(slot.prepare(slot.cell.try_lock_for(time)?)))
+    }
+
+    /// None if it stays locked for that time, or reserved for more than a moment.
+    #[inline]
+    pub(crate) fn lock_within(self, time: Duration) -> Option<Guard<'e>> {
+        self.outspin_marks(Holder::NONE, Backoff::BRIEF, |cell| cell.try_lock_for(time))
+    }
+
+    pub(crate) fn lock_unless_reserved(
+        self,
+        own: Holder,
+        on_busy: OnBusy,
+        backoff: Backoff,
+    ) -> Option<Guard<'e>> {
+        self.outspin_marks(own, backoff, |cell| cell.lock_or(on_busy))
+    }
+
+    #[inline]
+    fn outspin_marks(
+        self,
+        own: Holder,
+        mut backoff: Backoff,
+        lock: impl Fn(&'e SlotCell) -> Option<MutexGuard<'e, SlotData>>,
+    ) -> Option<Guard<'e>> {
+        self.guard(|slot| {
+            loop {
+                match slot.prepare(lock(slot.cell)?) {
+                    data if !data.mark.excludes(own) => return Some(data),
+                    reserved => drop(reserved),
+                }
+                backoff.spin()?;
+            }
+        })
+    }
+}
