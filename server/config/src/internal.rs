@@ -3,7 +3,7 @@
 use nuthatch_engine::internal::Eviction;
 
 use crate::databases::MemoryRules;
-pub use crate::memory::{CgroupUsage, MemoryLimit, ProcessMemory};
+pub use crate::memory::{CgroupUsage, MemoryLimit, ProcessMemory, Reading};
 use crate::{Config, SetError, SystemMemory, options};
 
 #[doc(hidden)]

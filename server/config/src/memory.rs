@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::error::ConfigError;
@@ -27,8 +28,8 @@ impl MemoryLimit {
     pub fn bytes(self, system: SystemMemory) -> Option<u64> {
         match self {
             Self::Auto => {
-                // Without a limit, cgroup v1 shows a huge number.
-                let cgroup = system.cgroup.filter(|&limit| limit < system.physical.unwrap_or(1 << 60))?;
+                // Without a limit, cgroup v1 shows a huge number. Under lxcfs and gVisor, the limit is also the machine's size.
+                let cgroup = system.cgroup.filter(|&limit| limit <= system.physical.unwrap_or(1 << 60))?;
                 Some(cgroup - cgroup / KERNEL_SHARE)
             }
             Self::Bytes(bytes) => Some(bytes),
@@ -77,27 +78,75 @@ pub struct SystemMemory {
 }
 
 impl SystemMemory {
-    /// As it is now: a container's limit can change while it runs.
+    /// As it is now: a container's limit can change while it runs. What can no longer be read keeps its last value.
     pub fn read() -> Self {
-        Self::from_files(|path| fs::read_to_string(path).unwrap_or_default())
-    }
-
-    fn from_files(read: impl Fn(&Path) -> String) -> Self {
-        let meminfo = read(Path::new("/proc/meminfo"));
-        let bytes =
-            |name| Some(meminfo.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? * 1024);
-        let files = cgroup_limit_files(&read(Path::new("/proc/self/cgroup")));
-        Self {
-            physical: bytes("MemTotal:"),
-            swap: bytes("SwapTotal:").unwrap_or(0),
-            cgroup: files.iter().filter_map(|file| read(file).trim().parse().ok()).min(),
-        }
+        Reading::current().memory
     }
 
     /// The most that the process can keep resident.
     pub fn limit(self) -> Option<u64> {
         // Without a limit, cgroup v1 shows a huge number.
         self.physical.map(|physical| physical.min(self.cgroup.unwrap_or(u64::MAX)))
+    }
+}
+
+/// The system's memory, and where its limit is set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reading {
+    /// The figures.
+    pub memory: SystemMemory,
+    /// The file with [`SystemMemory::cgroup`].
+    pub limit_file: Option<PathBuf>,
+}
+
+impl Reading {
+    const NONE: Self =
+        Self { memory: SystemMemory { physical: None, swap: 0, cgroup: None }, limit_file: None };
+
+    /// See [`SystemMemory::read`].
+    pub fn current() -> Self {
+        static LAST: Mutex<Reading> = Mutex::new(Reading::NONE);
+        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = last.next(|path| fs::read_to_string(path).unwrap_or_default());
+        last.clone()
+    }
+
+    /// `read` returns nothing for a file that it cannot read.
+    fn next(&self, read: impl Fn(&Path) -> String) -> Self {
+        let meminfo = read(Path::new("/proc/meminfo"));
+        let bytes =
+            |name| Some(meminfo.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? * 1024);
+        let memberships = read(Path::new("/proc/self/cgroup"));
+        let files = if memberships.is_empty() {
+            Vec::from_iter(self.limit_file.clone())
+        } else {
+            cgroup_limit_files(&memberships)
+        };
+        // The innermost statistics have the limits of all ancestors, and those of a large group are slow to read.
+        let mut has_statistics = false;
+        let mut limit = |file: &PathBuf| {
+            let is_statistics = file.ends_with("memory.stat");
+            if is_statistics && has_statistics {
+                return None;
+            }
+            let text = read(file);
+            has_statistics |= is_statistics && !text.is_empty();
+            if text.is_empty() && self.limit_file.as_ref() == Some(file) {
+                return self.memory.cgroup;
+            }
+            // In cgroup v1 a container cannot see its parent, whose limit appears only here.
+            let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+            inherited.unwrap_or(&text).trim().parse().ok()
+        };
+        let limits = Vec::from_iter(files.into_iter().filter_map(|file| Some((limit(&file)?, file))));
+        // Of equal limits, the outermost cgroup's is reached first.
+        let (cgroup, limit_file) = limits.into_iter().rev().min_by_key(|&(limit, _)| limit).unzip();
+        let memory = SystemMemory {
+            physical: bytes("MemTotal:").or(self.memory.physical),
+            swap: bytes("SwapTotal:").unwrap_or(self.memory.swap),
+            cgroup,
+        };
+        Self { memory, limit_file }
     }
 }
 
@@ -113,15 +162,7 @@ pub struct CgroupUsage {
 impl CgroupUsage {
     /// The directory of the cgroup that sets [`SystemMemory::cgroup`].
     pub fn directory() -> Option<PathBuf> {
-        let files = cgroup_limit_files(&fs::read_to_string("/proc/self/cgroup").ok()?);
-        let limit = |file: &PathBuf| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
-        // Of equal limits, the outermost cgroup's is reached first.
-        let (_, file) = files
-            .iter()
-            .rev()
-            .filter_map(|file| Some((limit(file)?, file)))
-            .min_by_key(|&(limit, _)| limit)?;
-        file.parent().map(Path::to_owned)
+        Reading::current().limit_file?.parent().map(Path::to_owned)
     }
 
     /// As it is now. What cannot be read is 0.
@@ -156,7 +197,9 @@ fn cgroup_limit_files(memberships: &str) -> Vec<PathBuf> {
         let (root, group, names): (_, _, &[_]) =
             match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
                 Some(("", group)) => ("/sys/fs/cgroup", group, &["memory.max", "memory.high"]),
-                Some(("memory", group)) => ("/sys/fs/cgroup/memory", group, &["memory.limit_in_bytes"]),
+                Some(("memory", group)) => {
+                    ("/sys/fs/cgroup/memory", group, &["memory.stat", "memory.limit_in_bytes"])
+                }
                 _ => continue,
             };
         for group in Path::new(group).ancestors() {
@@ -234,16 +277,40 @@ mod tests {
                 "/sys/fs/cgroup/pod/memory.max" => "1073741824\n",
                 "/sys/fs/cgroup/unit/memory.high" => "268435456\n",
                 "/sys/fs/cgroup/memory/docker/memory.limit_in_bytes" => "536870912\n",
+                "/sys/fs/cgroup/memory/task/memory.stat" => "rss 1\nhierarchical_memory_limit 134217728\n",
                 "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "9223372036854771712\n",
                 _ => "max\n",
             };
-            SystemMemory::from_files(|path| read(path).to_owned()).limit().map(|bytes| bytes >> 20)
+            Reading::NONE.next(|path| read(path).to_owned()).memory.limit().map(|bytes| bytes >> 20)
         };
         assert_eq!(megabytes("0::/\n"), Some(15 * 1024));
         assert_eq!(megabytes("4:memory:/\n"), Some(15 * 1024));
         assert_eq!(megabytes("0::/pod/server\n"), Some(1024));
         assert_eq!(megabytes("0::/unit\n"), Some(256));
         assert_eq!(megabytes("5:cpu:/pod\n4:memory:/docker/1\n"), Some(512));
-        assert_eq!(SystemMemory::from_files(|_| String::new()).limit(), None);
+        assert_eq!(megabytes("4:memory:/task\n"), Some(128));
+        assert_eq!(Reading::NONE.next(|_| String::new()).memory.limit(), None);
+    }
+
+    #[test]
+    fn a_limit_stays_until_it_is_seen_to_change() {
+        let next = |last: &Reading, memberships: &str, limit: &str| {
+            last.next(|path| match path.to_str().unwrap() {
+                "/proc/meminfo" if !memberships.is_empty() => "MemTotal: 1024 kB\n".to_owned(),
+                "/proc/self/cgroup" => memberships.to_owned(),
+                "/sys/fs/cgroup/pod/memory.max" => limit.to_owned(),
+                _ => String::new(),
+            })
+        };
+        let first = next(&Reading::NONE, "0::/pod\n", "1048576\n");
+        assert_eq!(
+            MemoryLimit::Auto.bytes(first.memory),
+            Some(1_048_576 / 32 * 31),
+            "it equals the machine's memory"
+        );
+        assert_eq!(next(&first, "0::/pod\n", ""), first);
+        assert_eq!(next(&first, "", ""), first);
+        assert_eq!(next(&first, "0::/pod\n", "max\n").memory.cgroup, None);
+        assert_eq!(next(&first, "0::/other\n", "").memory.cgroup, None);
     }
 }

@@ -460,6 +460,7 @@ fn announce(config: &Config) {
         tracing::warn!(%user, "memcached-user names no configured user, so Memcached clients must log in");
     }
     crate::sys::failpoints::warn_if_set();
+    crate::sys::reclaim::log_limit(config);
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
     tracing::info!(version = env!("CARGO_PKG_VERSION"), build = crate::sys::BUILD, redis_version = settings.service.redis_version, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use nuthatch_budget::{Event, Limits, ProcessState, Report, Share, UNLIMITED};
-use nuthatch_config::internal::{CgroupUsage, MemoryLimit};
+use nuthatch_config::internal::{CgroupUsage, MemoryLimit, Reading};
 use nuthatch_config::{Config, MemoryRules, Settings, SystemMemory};
 use nuthatch_engine::internal::Compressor;
 use nuthatch_engine::{Among, Engine, Rng};
@@ -83,6 +83,22 @@ impl Options {
         BUDGET.process.system.follow(self.system);
         SLABS.set_idle_max(limits.allowed_holes().min(IDLE_MAX) as usize);
         SLABS.set_cache_growth(limits.cache_growth() as usize);
+    }
+}
+
+/// Says at startup which limit holds, and where it is set.
+pub(crate) fn log_limit(config: &Config) {
+    let Reading { memory, limit_file } = Reading::current();
+    let option = config.memory_rules().process().limit;
+    match (option.bytes(memory), limit_file.filter(|_| option == MemoryLimit::Auto)) {
+        (Some(bytes), Some(file)) => tracing::info!(bytes, source = %file.display(), "Memory limit"),
+        (Some(bytes), None) => tracing::info!(bytes, source = %"memory-limit", "Memory limit"),
+        (None, _) if option == MemoryLimit::Auto => {
+            tracing::info!(
+                "Memory limit: none was found in the cgroup. Set `memory-limit` to bound the process."
+            );
+        }
+        (None, _) => tracing::info!("Memory limit: none, as `memory-limit` is 0"),
     }
 }
 
