@@ -245,7 +245,7 @@ impl Controller {
         if footprint <= marks.target || usage.demand > 0 || !usage.can_evict {
             self.known_code = report.code;
         }
-        self.new_code = report.code.saturating_sub(self.known_code).min(NEW_CODE_MAX);
+        self.new_code = report.code.saturating_sub(self.known_code).min(NEW_CODE_MAX).min(limits.step() / 2);
         let is_above_target = footprint > marks.target + self.new_code;
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();

@@ -24,7 +24,11 @@ pub const RESERVED_FROM: usize = 64 * 1024;
 /// A read with a reply up to this length never waits for memory.
 pub const SHORT_REPLY: usize = 16 * 1024;
 
+/// The least margin, step and holes of a large node. They shrink with a limit below this size.
+const SMALL_NODE: u64 = 128 * MIB;
 const MARGIN_MIN: u64 = 4 * MIB;
+const STEP_MIN: u64 = 2 * MIB;
+const HOLES_MIN: u64 = MIB;
 
 /// What a thread may allocate unnoticed.
 const THREAD_MARGIN: u64 = MIB / 4;
@@ -80,6 +84,8 @@ pub enum Share {
     Kernel,
     /// What the node keeps, whatever else runs in its container.
     Own,
+    /// The resident pages of the program, beyond which they are unmapped.
+    Code,
     /// The growth of all IO threads' caches of free blocks.
     ThreadCaches,
     /// The unsent bytes in one client's socket.
@@ -94,7 +100,7 @@ impl Share {
             / match self {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request | Self::Cursors => 3,
-                Self::Own => 4,
+                Self::Own | Self::Code => 4,
                 Self::Queues => 6,
                 Self::Clients | Self::DelayedHistory | Self::Scripts => 8,
                 Self::Read => 10,
@@ -115,6 +121,11 @@ const _: () = assert!(
     Share::Estimate.of(MIB) + 2 * Share::Clients.of(MIB) < MIB,
     "the largest request fits beside the others"
 );
+
+/// A fixed size in a small node, where it is still at least `least`.
+fn scaled(bytes: u64, limit: u64, least: u64) -> u64 {
+    (bytes * limit.min(SMALL_NODE) / SMALL_NODE).max(least)
+}
 
 /// The limits, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,7 +174,7 @@ impl Limits {
     }
 
     pub fn allowed_holes(self) -> u64 {
-        Share::Step.of(self.lowest()).max(MIB)
+        Share::Step.of(self.lowest()).max(scaled(HOLES_MIN, self.lowest(), MIB / 2))
     }
 
     /// By how much a thread's cache of free blocks may grow.
@@ -187,13 +198,20 @@ impl Limits {
 
     pub(crate) fn ceiling(self, limit: u64) -> u64 {
         let limit = self.within_container(limit);
-        let threads = (2 * MIB + self.threads * THREAD_MARGIN).min(Share::Clients.of(limit));
-        limit.saturating_sub(Share::Margin.of(limit).max(threads).max(MARGIN_MIN))
+        // An allocation below `LARGE` is not announced.
+        let least = scaled(2 * MIB, limit, LARGE as u64);
+        let threads = (least + self.threads * THREAD_MARGIN).min(Share::Clients.of(limit));
+        limit.saturating_sub(Share::Margin.of(limit).max(threads).max(scaled(MARGIN_MIN, limit, 0)))
+    }
+
+    /// The distance between two marks.
+    pub(crate) fn step(self) -> u64 {
+        Share::Step.of(self.process).max(scaled(STEP_MIN, self.process, MIB / 2))
     }
 
     /// `demand` is the memory that requests have reserved, and not allocated yet.
     pub(crate) fn marks(self, demand: u64) -> Marks {
-        let step = Share::Step.of(self.process).max(2 * MIB);
+        let step = self.step();
         let ceiling = self.ceiling(self.process);
         let gate = ceiling.saturating_sub(step);
         let target = gate.saturating_sub(step.max(self.reserve())).min(ceiling.saturating_sub(demand));

@@ -250,7 +250,6 @@ impl Prepared {
             .enable_all()
             .build()?;
         let threads = Arc::new(threads);
-        start_pages::give_back();
         let (served, link) = runtime.block_on(async {
             tokio::join!(
                 serve(&node, listeners, http, unix.as_ref(), &threads),
@@ -287,6 +286,7 @@ async fn become_ready(
     }
     let link = redis_link::start(Arc::clone(node)).inspect_err(|_| node.stop())?;
     tracing::info!("Ready to accept connections tcp");
+    start_pages::give_back();
     on_ready();
     Ok(Some(link))
 }

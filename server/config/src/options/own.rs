@@ -98,7 +98,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     ),
     works(
         "memory-limit",
-        Kind::MemoryOrAuto(32 << 20),
+        Kind::MemoryOrAuto(24 << 20),
         "auto",
         "The most resident memory of the whole process. Near it, the node evicts keys by `maxmemory-policy` or refuses \
          commands that need memory. `auto`: the cgroup's limit, less 1/32 for the kernel. 0: no limit.",

@@ -11,6 +11,8 @@ pub(super) struct Mapping {
     pub(super) end: usize,
     /// Such as `rw-p`.
     pub(super) access: String,
+    /// Where it begins in its file.
+    pub(super) offset: usize,
     /// Whether it is of a file.
     pub(super) is_file: bool,
     /// The file's path, or what the kernel calls it; often empty.
@@ -20,13 +22,14 @@ pub(super) struct Mapping {
 impl Mapping {
     pub(super) fn read(line: &str) -> Option<Self> {
         let mut words = line.split_ascii_whitespace();
-        let (addresses, access, inode) = (words.next()?, words.next()?, words.nth(2)?);
+        let (addresses, access, offset, inode) = (words.next()?, words.next()?, words.next()?, words.nth(1)?);
         let (start, end) = addresses.split_once('-')?;
         let address = |text| usize::from_str_radix(text, 16).ok();
         Some(Self {
             start: address(start)?,
             end: address(end)?,
             access: access.to_owned(),
+            offset: address(offset)?,
             is_file: inode != "0",
             name: words.next().unwrap_or_default().to_owned(),
         })

@@ -7,7 +7,7 @@
 
 use super::mappings::{self, Mapping};
 
-/// Done once, when the node is about to serve.
+/// Done when the node is about to serve, and whenever rarely used code crowds a small one.
 pub(crate) fn give_back() {
     for Mapping { start, end, .. } in mappings::all().into_iter().filter(is_code) {
         // SAFETY: these pages are a file's and cannot be written to, so what is dropped is read again as it was.
@@ -20,9 +20,9 @@ pub(crate) fn give_back() {
     }
 }
 
-/// Whether it is code of the program or of a library. What can only be read may have been written to by the loader.
+/// Whether it is code or constants of the program or of a library. The loader has written to later read-only parts of a file.
 fn is_code(mapping: &Mapping) -> bool {
-    mapping.access == "r-xp" && mapping.is_file
+    mapping.is_file && (mapping.access == "r-xp" || (mapping.access == "r--p" && mapping.offset == 0))
 }
 
 #[cfg(test)]
@@ -43,6 +43,7 @@ mod tests {
         for (rest, expected) in [
             ("r-xp 00001000 08:01 77 /opt/nuthatch", true),
             ("r--p 00001000 08:01 77 /opt/nuthatch", false),
+            ("r--p 00000000 08:01 77 /opt/nuthatch", true),
             ("rw-p 00001000 08:01 77 /opt/nuthatch", false),
             ("r-xp 00000000 00:00 0 [vdso]", false),
         ] {
