@@ -18,6 +18,10 @@ impl Values {
 
     /// The value of an option that is not given.
     pub(crate) fn default_value(&self, id: OptionId) -> &'static str {
+        // Only compact hashes are compressed.
+        if id.spec().name == "hash-max-listpack-value" && self.yes("value-compression") {
+            return "1024";
+        }
         self.preset_value(id).unwrap_or(id.spec().default)
     }
 }

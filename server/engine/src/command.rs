@@ -204,7 +204,7 @@ pub(crate) fn run(
         C::HGetDel => hash::hgetdel(cx, slots, args, reply),
         C::HGetEx => hash::hgetex(cx, slots, args, reply),
         C::HSetEx => hash::hsetex(cx, slots, args, reply),
-        C::HLen => elements::count::<Hash>(cx, slots, args, reply),
+        C::HLen => hash::hlen(cx, slots, args, reply),
         C::HMGet => hash::hmget(cx, slots, args, reply),
         C::HMSet => hash::hmset(cx, slots, args, reply),
         C::HExists => hash::hexists(cx, slots, args, reply),

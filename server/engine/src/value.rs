@@ -277,6 +277,11 @@ pub trait Collection: Default {
     fn size(&self) -> usize;
 }
 
+/// Only the elements of hashes expire.
+pub(crate) const fn is_hash<C: Collection>() -> bool {
+    C::EXPIRES
+}
+
 macro_rules! collection {
     ($type:ident $(, $expires:literal)?) => {
         impl Collection for $type {

@@ -119,7 +119,7 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
         "5",
         "Minimum number of keys sampled per eviction. More is slower but more accurate.",
     ),
-    works("value-compression", Kind::Bool, "no", "Compress string values in memory, except those in frequent use. Set it on replicas and standbys too."),
+    works("value-compression", Kind::Bool, "no", "Compress strings and compact hashes in memory, except those in frequent use. Set it on replicas and standbys too."),
     works("min-replicas-to-write", INT, "0", "Refuse writes when there are fewer replicas than this.")
         .alias("min-slaves-to-write"),
     works(

@@ -12,8 +12,13 @@ const SIZE: Kind = Kind::Memory(0);
 pub(super) static OPTIONS: [OptionSpec; 23] = [
     works("hash-max-listpack-entries", COUNT, "512", "Maximum number of fields in a compact hash.")
         .alias("hash-max-ziplist-entries"),
-    works("hash-max-listpack-value", SIZE, "64", "Maximum size of a field or value in a compact hash.")
-        .alias("hash-max-ziplist-value"),
+    works(
+        "hash-max-listpack-value",
+        SIZE,
+        "64",
+        "Maximum size of a field or value in a compact hash. With `value-compression`, the default is 1024.",
+    )
+    .alias("hash-max-ziplist-value"),
     works(
         "list-max-listpack-size",
         Kind::Integer(i32::MIN as i64, i32::MAX as u64),

@@ -12,12 +12,14 @@ mod whole;
 
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::CommandError;
 use super::elements::{self, Named};
+use super::{CommandError, Handled};
 use crate::base::notice::Classes;
 use crate::engine::locked::LockedSlots;
+use crate::engine::locked::typed;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
+use crate::store::entry::{Entry, ValueRef};
 use crate::value::{Hash, IntegerText, Item};
 
 pub(super) use combined::{hgetdel, hgetex, hsetex};
@@ -162,6 +164,22 @@ impl Named for Hash {
     fn removal<'a>(key: &'a [u8], name: &'a [u8]) -> Effect<'a> {
         Effect::HashDelete { key, field: name }
     }
+}
+
+/// Decompresses nothing.
+pub(super) fn hlen(
+    cx: &mut Context<'_>,
+    slots: &mut LockedSlots<'_>,
+    args: Args<'_>,
+    reply: &mut ReplyWriter<'_>,
+) -> Handled {
+    let value = slots.read_entry(cx, args.at(1)).map(Entry::value);
+    if let Some(ValueRef::CompressedHash(hash)) = value {
+        reply.count(hash.len());
+    } else {
+        reply.count(typed::<Hash>(value)?.map_or(0, Hash::len));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

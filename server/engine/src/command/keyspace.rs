@@ -148,7 +148,7 @@ impl KeysProgress {
 fn alive(entry: &Entry, cx: &Context<'_>) -> bool {
     let is_over = |entry: &Entry| match entry.value() {
         ValueRef::Object(object) => object.expiring().is_some_and(|hash| hash.is_over(cx.now)),
-        ValueRef::String(_) | ValueRef::Module(_) => false,
+        ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_) => false,
     };
     entry.deadline().is_none_or(|deadline| deadline > cx.now)
         && !(entry.has_field_deadlines() && is_over(entry))

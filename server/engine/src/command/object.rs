@@ -42,6 +42,7 @@ fn encoding_of(entry: &Entry, names: EncodingNames) -> &'static str {
             EncodingNames::Redis72 => object.encoding(),
             EncodingNames::Redis70 => older_name(object),
         },
+        ValueRef::CompressedHash(_) => "listpack",
         ValueRef::String(_) if entry.origin() == Origin::Edited => "raw",
         ValueRef::String(_) if as_integer(entry).is_some() => "int",
         ValueRef::String(text) if text.len() <= EMBEDDED_MAX => "embstr",

@@ -155,7 +155,10 @@ fn run(
     let sorted = match slots.read_entry(cx, key).map(Entry::value) {
         None => Vec::new(),
         Some(
-            ValueRef::String(_) | ValueRef::Module(_) | ValueRef::Object(Object::Hash(_) | Object::Stream(_)),
+            ValueRef::String(_)
+            | ValueRef::Module(_)
+            | ValueRef::CompressedHash(_)
+            | ValueRef::Object(Object::Hash(_) | Object::Stream(_)),
         ) => {
             return Err(CommandError::WrongType);
         }

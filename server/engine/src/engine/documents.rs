@@ -11,7 +11,7 @@ use super::locked::Guard;
 use crate::base::json_dialect::JsonDialect;
 use crate::base::work;
 use crate::store::context::Context;
-use crate::store::entry::{Entry, ValueRef};
+use crate::store::entry::{Decoded, Entry};
 use crate::store::mark::{Conflict, Holder, OnBusy};
 use crate::store::slot::{Hashed, Place};
 use crate::value::json::{self, Budget, Path, Value};
@@ -152,13 +152,13 @@ fn view(entry: &Entry, key_type: KeyType, now: Timestamp, visit: &mut dyn FnMut(
     if entry.deadline().is_some_and(|expiry| expiry <= now) {
         return;
     }
-    match (key_type, entry.value()) {
-        (KeyType::Hash, ValueRef::Object(object)) => {
+    match (key_type, entry.value().decoded(&mut None)) {
+        (KeyType::Hash, Decoded::Object(object)) => {
             if let Some(hash) = Hash::of(object).filter(|hash| !hash.is_over(now)) {
                 visit(&HashView { entry, hash, now });
             }
         }
-        (KeyType::Json, ValueRef::Module(module)) => {
+        (KeyType::Json, Decoded::Module(module)) => {
             if let Some(document) = json::Document::of(module) {
                 visit(&JsonView { entry, document, budget: Budget::new(), has_exceeded_work: false.into() });
             }

@@ -25,14 +25,14 @@ use crate::store::account::Event;
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::entry::{Entry, Origin, ValueRef};
+use crate::store::entry::{Decoded, Entry, Origin, ValueRef};
 use crate::store::meter::Meter;
 use crate::store::shared::KeyHash;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
 pub(crate) use crate::store::slot::{Guard, NewDeadline};
 use crate::store::stamp::Used;
 use crate::store::tuning::Tuned;
-use crate::value::{Collection, Hash, Limits};
+use crate::value::{Collection, Hash, Limits, Object, is_hash};
 
 /// Locked slots, and the database the command runs in.
 pub(crate) struct LockedSlots<'a> {
@@ -40,12 +40,33 @@ pub(crate) struct LockedSlots<'a> {
     hash: &'a KeyHash,
     db: usize,
     held: Held<'a>,
+    /// The compressed hash that was read last.
+    decoded: Option<Object>,
 }
 
 enum Held<'a> {
     One(Slot, Guard<'a>),
     /// In ascending order of place.
     Many(SmallVec<[(Place, Guard<'a>); 4]>),
+}
+
+impl Held<'_> {
+    /// The slot of a key in some database, which must be among those locked.
+    #[inline]
+    fn at(&mut self, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
+        match self {
+            Self::One(slot, guard) => {
+                debug_assert_eq!(Slot::of_key(key), *slot, "the slot of a command's key is locked");
+                (Place { db, slot: *slot }, guard)
+            }
+            Self::Many(guards) => {
+                let place = Place { db, slot: Slot::of_key(key) };
+                let index =
+                    index_of(guards, place).expect("the slots of a command's keys are locked before it runs");
+                (place, &mut guards[index].1)
+            }
+        }
+    }
 }
 
 fn index_of(guards: &[(Place, Guard<'_>)], place: Place) -> Option<usize> {
@@ -61,6 +82,13 @@ enum Replacing<'k> {
     Value,
     /// A new key with the value that this one of the same slot had, which is all that is told.
     Renamed(&'k [u8]),
+}
+
+/// Whether a lookup counts as a hit or a miss.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    Counted,
+    Uncounted,
 }
 
 /// A value of more bytes is not told again when it is renamed within its slot.
@@ -141,12 +169,14 @@ impl Emitter<'_, '_> {
     }
 }
 
-/// The collection that a value must be, if there is one.
+/// The collection that a value must be, if there is one. Not for hashes, which may be compressed.
 #[inline]
 pub(crate) fn typed<C: Collection>(value: Option<ValueRef<'_>>) -> Result<Option<&C>, CommandError> {
     match value {
         None => Ok(None),
-        Some(ValueRef::String(_) | ValueRef::Module(_)) => Err(CommandError::WrongType),
+        Some(ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_)) => {
+            Err(CommandError::WrongType)
+        }
         Some(ValueRef::Object(object)) => C::of(object).map(Some).ok_or(CommandError::WrongType),
     }
 }
@@ -155,12 +185,12 @@ impl<'a> LockedSlots<'a> {
     /// The one slot of a command.
     #[inline]
     pub(crate) fn one(engine: &'a Engine, db: usize, slot: Slot, guard: Guard<'a>) -> Self {
-        Self { engine, hash: engine.hash(), db, held: Held::One(slot, guard) }
+        Self { engine, hash: engine.hash(), db, held: Held::One(slot, guard), decoded: None }
     }
 
     /// The slots of a command with several, in ascending order of place.
     pub(crate) fn many(engine: &'a Engine, db: usize, guards: SmallVec<[(Place, Guard<'a>); 4]>) -> Self {
-        Self { engine, hash: engine.hash(), db, held: Held::Many(guards) }
+        Self { engine, hash: engine.hash(), db, held: Held::Many(guards), decoded: None }
     }
 
     /// From now on commands run in that database.
@@ -289,21 +319,9 @@ impl<'a> LockedSlots<'a> {
         self.engine.usable_databases()
     }
 
-    /// The slot of a key in some database, which must be among those locked.
     #[inline]
     fn at(&mut self, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
-        match &mut self.held {
-            Held::One(slot, guard) => {
-                debug_assert_eq!(Slot::of_key(key), *slot, "the slot of a command's key is locked");
-                (Place { db, slot: *slot }, guard)
-            }
-            Held::Many(guards) => {
-                let place = Place { db, slot: Slot::of_key(key) };
-                let index =
-                    index_of(guards, place).expect("the slots of a command's keys are locked before it runs");
-                (place, &mut guards[index].1)
-            }
-        }
+        self.held.at(db, key)
     }
 
     #[inline]
@@ -390,6 +408,9 @@ impl<'a> LockedSlots<'a> {
         cx: &mut Context<'_>,
         key: &[u8],
     ) -> Result<Option<&C>, CommandError> {
+        if is_hash::<C>() {
+            return self.hash_at(cx, key, Lookup::Counted);
+        }
         typed(self.read_entry(cx, key).map(Entry::value))
     }
 
@@ -399,7 +420,39 @@ impl<'a> LockedSlots<'a> {
         cx: &mut Context<'_>,
         key: &[u8],
     ) -> Result<Option<&C>, CommandError> {
+        if is_hash::<C>() {
+            return self.hash_at(cx, key, Lookup::Uncounted);
+        }
         typed(self.entry(cx, key).map(|entry| entry.value()))
+    }
+
+    /// The same for a hash, which is decoded if it is compressed and not hot.
+    #[inline]
+    fn hash_at<C: Collection>(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: &[u8],
+        lookup: Lookup,
+    ) -> Result<Option<&C>, CommandError> {
+        let hashed = self.hashed(key);
+        let (at, slot) = self.held.at(self.db, key);
+        let meter = slot.meter(hashed.hasher, at);
+        let Some(entry) = slot.live(cx, hashed, at) else {
+            if lookup == Lookup::Counted {
+                tell_miss(cx, meter, at, key);
+            }
+            return Ok(None);
+        };
+        if lookup == Lookup::Counted {
+            count_lookup(cx, meter, true);
+            if entry.encoding().is_some() {
+                meter.change_as(None, entry, |entry| hashed.hasher.compression.read(at.db, cx.now, entry));
+            }
+        }
+        match Entry::value(entry).decoded(&mut self.decoded) {
+            Decoded::Object(object) => C::of(object).map(Some).ok_or(CommandError::WrongType),
+            Decoded::String(_) | Decoded::Module(_) => Err(CommandError::WrongType),
+        }
     }
 
     /// The values at several keys at once, for a read, each as `view` sees it: [`typed`] where one type will do.
@@ -463,8 +516,9 @@ impl<'a> LockedSlots<'a> {
         let Some(entry) = slot.live(cx, hashed, place) else { return Ok(None) };
         let had_deadlines = C::EXPIRES && entry.has_field_deadlines();
         let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
-        let result = meter.change(entry, |entry| Some(change(C::of_mut(entry.object_mut()?)?, &emitter)));
-        let (result, object) = result.zip(entry.object_mut()).ok_or(CommandError::WrongType)?;
+        let result = meter.change_collection(cx.now, entry, |collection| change(collection, &emitter));
+        let result = result.ok_or(CommandError::WrongType)?;
+        let Some(object) = entry.object_mut() else { return Ok(Some(result)) };
         if object.is_empty() {
             slot.remove(hashed, place);
             cx.notify(place.db, Classes::GENERIC, "del", key);
@@ -504,8 +558,9 @@ impl<'a> LockedSlots<'a> {
         };
         let had_deadlines = C::EXPIRES && entry.has_field_deadlines();
         let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
-        let result = meter.change(entry, |entry| Some(change(C::of_mut(entry.object_mut()?)?, &emitter)));
-        let (result, object) = result.zip(entry.object_mut()).ok_or(CommandError::WrongType)?;
+        let result = meter.change_collection(cx.now, entry, |collection| change(collection, &emitter));
+        let result = result.ok_or(CommandError::WrongType)?;
+        let Some(object) = entry.object_mut() else { return Ok(result) };
         if object.is_empty() {
             slot.remove(hashed, place);
             cx.notify(place.db, Classes::GENERIC, "del", key);
@@ -645,6 +700,9 @@ impl<'a> LockedSlots<'a> {
                     place.emit_change(cx, Effect::Set { key, value: &value.bytes(), deadline }, is_new)
                 }
                 ValueRef::Object(object) => emit(Effect::SetObject { key, object, deadline }),
+                ValueRef::CompressedHash(hash) => {
+                    place.emit_change(cx, Effect::SetObject { key, object: &hash.decode(), deadline }, is_new)
+                }
                 ValueRef::Module(value) => module::emit_whole(cx, place, key, value, deadline),
             },
             Replacing::Renamed(from) => {

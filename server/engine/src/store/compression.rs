@@ -1,4 +1,4 @@
-//! Which strings commands and records compress, and the state that they share with the background sweep.
+//! Which values commands and records compress, and the state that they share with the background sweep.
 //!
 //! A new value is compressed as it is stored, so every way of loading data compresses it. A value turns plain when it is edited or
 //! hot, but only within the memory that the background work has granted for that. A sweep compresses it again once it has cooled.
@@ -164,7 +164,7 @@ impl Compression {
     }
 
     pub(crate) fn store(&self, db: usize, entry: &mut Entry, streak: Streak) {
-        let len = entry.as_string().len();
+        let len = entry.compressible().len();
         if LENGTHS.contains(&len) {
             let database = self.database(db);
             let values = database.compress(entry, streak);
@@ -233,20 +233,61 @@ impl Compression {
         entry: &mut Entry,
         change: impl FnOnce(&mut Entry) -> R,
     ) -> (R, Option<Streak>) {
-        let before = self.is_on().then(|| (entry.as_string().len(), hot_len(entry)));
+        let before = self.is_on().then(|| (entry.compressible().len(), hot_len(entry)));
         let result = change(entry);
-        if let Some((len, hot_len)) = before {
-            if !self.may_grow(db, entry, len) {
-                return (result, Some(Streak::default()));
-            }
-            self.keep_plain(db, entry, hot_len);
+        (result, before.and_then(|before| self.end_edit(db, entry, before)))
+    }
+
+    /// Lets `change` edit a value in its plain form, which it keeps if there is memory for that.
+    #[inline]
+    pub(crate) fn change<R>(
+        &self,
+        db: usize,
+        now: Timestamp,
+        entry: &mut Entry,
+        change: impl FnOnce(&mut Entry) -> R,
+    ) -> R {
+        let mut streak = None;
+        let mut before = None;
+        if self.is_on() || entry.encoding().is_some() {
+            (streak, before) = self.begin_change(db, now, entry);
         }
-        (result, None)
+        let result = change(entry);
+        if let Some(streak) = streak.or_else(|| self.end_edit(db, entry, before?)) {
+            self.store(db, entry, streak);
+        }
+        result
+    }
+
+    /// Returns the streak of a value that must be compressed again, or else its [lengths](Self::end_edit).
+    #[inline(never)]
+    fn begin_change(
+        &self,
+        db: usize,
+        now: Timestamp,
+        entry: &mut Entry,
+    ) -> (Option<Streak>, Option<(usize, usize)>) {
+        if entry.encoding().is_some() {
+            self.read(db, now, entry);
+        }
+        let streak = self.must_recompress(db, entry);
+        let before = self.is_on().then(|| (entry.compressible().len(), hot_len(entry)));
+        entry.decompress();
+        (streak, before)
+    }
+
+    /// Keeps an edited value plain, unless it has outgrown its memory. It had that length, of which so much was counted as hot.
+    fn end_edit(&self, db: usize, entry: &mut Entry, (len, hot_len): (usize, usize)) -> Option<Streak> {
+        if !self.may_grow(db, entry, len) {
+            return Some(Streak::default());
+        }
+        self.keep_plain(db, entry, hot_len);
+        None
     }
 
     /// Whether a string that had `before` bytes may stay plain. One SETBIT can add a megabyte, far faster than a sweep frees it.
     fn may_grow(&self, db: usize, entry: &Entry, before: usize) -> bool {
-        let len = entry.as_string().len();
+        let len = entry.compressible().len();
         let growth = ((len / GROWTH_STEP).saturating_sub(before / GROWTH_STEP) * GROWTH_STEP) as u64;
         if growth == 0 || !LENGTHS.contains(&len) {
             return true;
@@ -258,7 +299,7 @@ impl Compression {
 
     /// `counted` bytes of the value are counted as uncompressed already.
     fn keep_plain(&self, db: usize, entry: &mut Entry, counted: usize) {
-        let len = entry.as_string().len();
+        let len = entry.compressible().len();
         entry.set_heat(if LENGTHS.contains(&len) { Heat::Hot } else { Heat::Untried });
         if len > counted && LENGTHS.contains(&len) {
             self.database(db).signals.uncompressed.fetch_add((len - counted) as u64, Relaxed);
@@ -266,13 +307,13 @@ impl Compression {
     }
 
     fn take_credit(&self, db: usize, entry: &Entry) -> bool {
-        self.database(db).signals.take_credit(entry.as_string().len() as u64)
+        self.database(db).signals.take_credit(entry.compressible().len() as u64)
     }
 }
 
 #[inline]
 fn hot_len(entry: &Entry) -> usize {
-    if matches!(entry.heat(), Heat::Hot | Heat::Cooling) { entry.as_string().len() } else { 0 }
+    if matches!(entry.heat(), Heat::Hot | Heat::Cooling) { entry.compressible().len() } else { 0 }
 }
 
 impl Database {
@@ -292,7 +333,7 @@ impl Database {
     /// Compresses a string with the current dictionary. Returns for how many values the attempt stands, or 0 without one.
     pub(crate) fn compress(&self, entry: &mut Entry, streak: Streak) -> u64 {
         thread_local!(static SKIPPED: Cell<u64> = const { Cell::new(0) });
-        let len = entry.as_string().len();
+        let len = entry.compressible().len();
         let failures = &self.failures[len.ilog2() as usize];
         let failed = failures.load(Relaxed);
         let is_probe = failed >= FAILURES_MAX && entry.encoding().is_none();

@@ -9,7 +9,7 @@
 //! The body is empty for a string of up to [`INLINE_MAX`] bytes, whose bytes then stand behind the key; a [`Text`] for a
 //! longer one; an [`Object`] or a [`Module`] for everything else. A key of 16 KiB or more has its
 //! length in a word of its own. So a string of 64 bytes under a key of 16 takes 88 bytes, and 96 with a deadline.
-//! A compressed string has an [`Encoding`], and its frame takes the place of its bytes.
+//! A compressed string or hash has an [`Encoding`], and its frame takes the place of its bytes.
 //!
 //! Allocations are rounded up to size classes (those of the slabs), and a value is overwritten in place while the
 //! class stays the same. So the layout of an allocation follows from its header alone, which is the invariant all
@@ -17,9 +17,9 @@
 //!
 //! `unsafe` because of that layout.
 
-mod string;
+mod encoding;
 
-pub(crate) use string::{Encoding, Heat, Plain, Streak, StringRef};
+pub(crate) use encoding::{CompressedHash, Decoded, Encoding, Heat, Plain, Streak, StringRef};
 
 use std::alloc::{self, Layout};
 use std::ptr::NonNull;
@@ -168,6 +168,8 @@ pub(crate) enum ValueRef<'a> {
     String(StringRef<'a>),
     /// A collection.
     Object(&'a Object),
+    /// A hash that is to be [decoded](Self::decoded).
+    CompressedHash(CompressedHash<'a>),
     /// A JSON document or a Bloom filter.
     Module(&'a Module),
 }
@@ -365,7 +367,12 @@ impl Entry {
     #[inline]
     pub(crate) fn value(&self) -> ValueRef<'_> {
         let shape = self.shape();
-        let string = |stored| ValueRef::String(StringRef { stored, encoding: self.encoding() });
+        let string = |stored| match self.encoding() {
+            Some(encoding) if encoding.is_hash() => {
+                ValueRef::CompressedHash(CompressedHash { frame: stored, encoding })
+            }
+            encoding @ (Some(_) | None) => ValueRef::String(StringRef { stored, encoding }),
+        };
         // SAFETY: the form says which body was written there; it is initialised, and borrowed from the entry.
         unsafe {
             match shape.body() {
@@ -382,8 +389,10 @@ impl Entry {
         let shape = self.shape();
         let own = shape.layout().size();
         match self.value() {
-            ValueRef::String(text) if shape.body() == OUTLINE => own + text.stored.len(),
-            ValueRef::String(_) => own,
+            ValueRef::String(_) | ValueRef::CompressedHash(_) if shape.body() == OUTLINE => {
+                own + self.compressible().stored.len()
+            }
+            ValueRef::String(_) | ValueRef::CompressedHash(_) => own,
             ValueRef::Object(object) => own + object.memory_bytes(),
             ValueRef::Module(module) => own + module.memory_bytes(),
         }
@@ -402,7 +411,7 @@ impl Entry {
         (shape.body() == MODULE).then(|| unsafe { &mut *self.at::<Module>(shape.body_at()) })
     }
 
-    /// Present if the value is a compressed string.
+    /// Present if the value is compressed.
     #[inline]
     pub(crate) fn encoding(&self) -> Option<&Encoding> {
         // SAFETY: the form says that an encoding was written there; it is borrowed from the entry.
@@ -422,6 +431,7 @@ impl Entry {
         match self.value() {
             ValueRef::String(_) => Some(Kind::String),
             ValueRef::Object(object) => Some(object.kind()),
+            ValueRef::CompressedHash(_) => Some(Kind::Hash),
             ValueRef::Module(_) => None,
         }
     }
@@ -431,6 +441,7 @@ impl Entry {
         match self.value() {
             ValueRef::String(_) => Kind::String.name(),
             ValueRef::Object(object) => object.kind().name(),
+            ValueRef::CompressedHash(_) => Kind::Hash.name(),
             ValueRef::Module(module) => module.kind().name(),
         }
     }
@@ -466,6 +477,7 @@ impl Entry {
         match self.value() {
             ValueRef::String(text) => 1 + text.stored.len() / LIKE_AN_ALLOCATION,
             ValueRef::Object(object) => 1 + object.free_effort(),
+            ValueRef::CompressedHash(_) => 1,
             ValueRef::Module(module) => 1 + module.free_effort(),
         }
     }
@@ -665,6 +677,7 @@ impl Entry {
         let mut copy = match self.value() {
             ValueRef::String(value) => Self::string(key, &value.bytes(), self.deadline()),
             ValueRef::Object(object) => Self::object(key, movable(|| object.clone()), self.deadline()),
+            ValueRef::CompressedHash(hash) => Self::object(key, hash.decode(), self.deadline()),
             ValueRef::Module(module) => Self::module(key, movable(|| module.clone()), self.deadline()),
         };
         copy.set_origin(match self.origin() {
@@ -717,7 +730,7 @@ impl Entry {
         // the old entry is forgotten below, and nothing until then unwinds.
         let body = unsafe {
             match shape.body() {
-                INLINE => Body::Inline(self.as_string().stored),
+                INLINE => Body::Inline(self.compressible().stored),
                 OUTLINE => Body::Outline(self.at::<Text>(shape.body_at()).read()),
                 MODULE => Body::Module(self.at::<Module>(shape.body_at()).read()),
                 _ => Body::Object(self.at::<Object>(shape.body_at()).read()),
@@ -766,7 +779,7 @@ impl Drop for Entry {
         // with the layout that follows from its header.
         unsafe {
             if let Some(encoding) = self.encoding() {
-                encoding.count(self.as_string().stored, -1);
+                encoding.count(self.compressible().stored, -1);
                 self.at::<Encoding>(shape.encoding_at()).drop_in_place();
             }
             match shape.body() {

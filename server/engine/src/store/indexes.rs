@@ -63,6 +63,7 @@ pub(crate) fn key_type(entry: &Entry) -> Option<KeyType> {
     match entry.value() {
         ValueRef::String(_) => None,
         ValueRef::Object(object) => Hash::of(object).map(|_| KeyType::Hash),
+        ValueRef::CompressedHash(_) => Some(KeyType::Hash),
         ValueRef::Module(module) => Document::of(module).map(|_| KeyType::Json),
     }
 }

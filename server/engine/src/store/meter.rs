@@ -3,6 +3,7 @@
 //! Without either, a change costs one test of the slot's [`Hooks`].
 
 use bitflags::bitflags;
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_search::{Change, KeyType};
 
 use super::account::{Account, Event, cost};
@@ -10,6 +11,7 @@ use super::entry::Entry;
 use super::indexes::key_type;
 use super::shared::KeyHash;
 use super::slot::Place;
+use crate::value::{Collection, Kind, is_hash};
 
 bitflags! {
     /// What follows a slot's entries.
@@ -60,6 +62,24 @@ impl<'a> Meter<'a> {
     #[inline]
     pub(crate) fn change<R>(self, entry: &mut Entry, change: impl FnOnce(&mut Entry) -> R) -> R {
         self.change_as(Some(Change::Value), entry, change)
+    }
+
+    /// The same for a collection. `None` if the entry has another type. A hash may be compressed afterwards.
+    #[inline]
+    pub(crate) fn change_collection<C: Collection, R>(
+        self,
+        now: Timestamp,
+        entry: &mut Entry,
+        change: impl FnOnce(&mut C) -> R,
+    ) -> Option<R> {
+        let change = |entry: &mut Entry| Some(change(C::of_mut(entry.object_mut()?)?));
+        if !is_hash::<C>() {
+            return self.change(entry, change);
+        }
+        if entry.kind() != Some(Kind::Hash) {
+            return None;
+        }
+        self.change(entry, |entry| self.hasher.compression.change(self.at.db, now, entry, change))
     }
 
     /// The same for any change that can alter its size. With `None`, indexes do not hear of it.

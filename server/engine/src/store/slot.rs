@@ -296,7 +296,7 @@ impl SlotData {
     pub(crate) fn collection(&self, place: table::Place) -> Option<&Object> {
         match self.table.get(place)?.value() {
             ValueRef::Object(object) => Some(object),
-            ValueRef::String(_) | ValueRef::Module(_) => None,
+            ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_) => None,
         }
     }
 

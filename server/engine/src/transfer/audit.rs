@@ -19,7 +19,7 @@ use crate::base::time_shift::TimeShift;
 use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::store::entry::{Entry, ValueRef};
+use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::slot::{Hashed, Place};
 use crate::transfer::digest::{self, Digest, SPAN, SlotDigest};
 use crate::value::stream::{Position, StreamChange};
@@ -304,15 +304,15 @@ impl Choice {
 
     /// Takes in the next elements of a value; whether there are more.
     fn elements(&mut self, task: &mut Task, value: ValueRef<'_>) -> bool {
-        match value {
-            ValueRef::String(bytes) => self.range(task, self.effort, bytes.len()),
-            ValueRef::Module(module) => self.range(task, self.effort, module.divisible_bytes()),
-            ValueRef::Object(Object::List(list)) => {
+        match value.decoded(&mut None) {
+            Decoded::String(bytes) => self.range(task, self.effort, bytes.len()),
+            Decoded::Module(module) => self.range(task, self.effort, module.divisible_bytes()),
+            Decoded::Object(Object::List(list)) => {
                 let next = list.iter_from(task.cursor as usize);
                 let count = next.take_while(|&element| self.element(element)).count();
                 self.range(task, count, list.len())
             }
-            ValueRef::Object(Object::Stream(stream)) => {
+            Decoded::Object(Object::Stream(stream)) => {
                 let names = std::mem::take(&mut task.position);
                 let next =
                     stream.changes_after(Position::of_words(&names)).take_while(|change| self.change(change));
@@ -322,13 +322,13 @@ impl Choice {
                 self.excerpt.names = names;
                 self.effort == 0 && task.position.iter().all(|word| word.len() <= NAME_MAX)
             }
-            ValueRef::Object(Object::Hash(hash)) => {
+            Decoded::Object(Object::Hash(hash)) => {
                 self.scan(task, |choice, cursor| hash.scan(cursor, |field, value| choice.field(field, value)))
             }
-            ValueRef::Object(Object::Set(set)) => {
+            Decoded::Object(Object::Set(set)) => {
                 self.scan(task, |choice, cursor| set.scan(cursor, |member| choice.name(member, 0)))
             }
-            ValueRef::Object(Object::SortedSet(set)) => {
+            Decoded::Object(Object::SortedSet(set)) => {
                 self.scan(task, |choice, cursor| set.scan(cursor, |member, _| choice.name(member, 0)))
             }
         }

@@ -20,7 +20,7 @@ use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::format::record;
 use crate::store::effect::Effect;
-use crate::store::entry::{Entry, ValueRef};
+use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::slot::{Hashed, Place};
 use crate::transfer::audit::Excerpt;
 use crate::value::module::{Field, Module};
@@ -212,26 +212,26 @@ pub(crate) fn of_part(
         object.prefetch_elements(names);
     }
     let (after, names) = (Position::of_words(names), names.iter().map(Vec::as_slice));
-    match entry.value() {
-        ValueRef::String(bytes) => {
+    match entry.value().decoded(&mut None) {
+        Decoded::String(bytes) => {
             append(bytes.bytes().get(first..bytes.len().min(first.saturating_add(count))).map(Digest::of))
         }
-        ValueRef::Module(module) if module.divisible_bytes() == 0 => append(Some(of_module(module))),
-        ValueRef::Module(module) => {
+        Decoded::Module(module) if module.divisible_bytes() == 0 => append(Some(of_module(module))),
+        Decoded::Module(module) => {
             module.piece(first..first.saturating_add(count), &mut |change| append(Some(Digest::of(change))))
         }
-        ValueRef::Object(Object::List(list)) => list
+        Decoded::Object(Object::List(list)) => list
             .iter_from(first)
             .take(count)
             .for_each(|element| append(Some(Seen::From(offset, shift).item(element)))),
-        ValueRef::Object(Object::Set(set)) => {
+        Decoded::Object(Object::Set(set)) => {
             names.for_each(|name| append(set.contains(name).then(|| Digest::of(name))))
         }
-        ValueRef::Object(Object::SortedSet(set)) => names.for_each(|name| append(set.score(name).map(score))),
-        ValueRef::Object(Object::Stream(stream)) => {
+        Decoded::Object(Object::SortedSet(set)) => names.for_each(|name| append(set.score(name).map(score))),
+        Decoded::Object(Object::Stream(stream)) => {
             append(Some(changes(stream.changes_after(after).take(count), Seen::From(offset, shift))))
         }
-        ValueRef::Object(Object::Hash(hash)) => names.for_each(|name| {
+        Decoded::Object(Object::Hash(hash)) => names.for_each(|name| {
             append(
                 hash.get(name)
                     .and_then(|value| field(hash, (Item::Bytes(name), value), Seen::From(offset, shift))),
@@ -247,6 +247,7 @@ pub(crate) fn size(entry: &Entry) -> usize {
         ValueRef::String(bytes) => bytes.len(),
         ValueRef::Object(Object::Stream(stream)) => stream.parts(),
         ValueRef::Object(object) => object.len(),
+        ValueRef::CompressedHash(hash) => hash.len(),
         ValueRef::Module(module) => module.divisible_bytes(),
     }
 }
@@ -263,23 +264,23 @@ fn value(entry: &Entry, seen: Seen) -> Option<Digest> {
         return None;
     }
     let mut digest = Digest::of(entry.type_name().as_bytes());
-    match entry.value() {
-        ValueRef::String(bytes) => digest.append(Digest::of(&bytes.bytes())),
-        ValueRef::Module(module) => digest.append(of_module(module)),
-        ValueRef::Object(Object::List(list)) => {
+    match entry.value().decoded(&mut None) {
+        Decoded::String(bytes) => digest.append(Digest::of(&bytes.bytes())),
+        Decoded::Module(module) => digest.append(of_module(module)),
+        Decoded::Object(Object::List(list)) => {
             list.iter().for_each(|element| digest.append(seen.item(element)))
         }
-        ValueRef::Object(Object::Set(set)) => set.iter().for_each(|member| digest.add(seen.item(member))),
-        ValueRef::Object(Object::SortedSet(set)) => {
+        Decoded::Object(Object::Set(set)) => set.iter().for_each(|member| digest.add(seen.item(member))),
+        Decoded::Object(Object::SortedSet(set)) => {
             set.iter().for_each(|(member, its)| digest.add(Digest::pair(seen.item(member), score(its))));
         }
-        ValueRef::Object(Object::Stream(stream)) => {
+        Decoded::Object(Object::Stream(stream)) => {
             // As in Redis, whose replicas do not know when consumers were seen.
             let counts =
                 |change: &StreamChange<'_>| matches!(seen, Seen::Stored(_)) || change.is_of_entries();
             digest.append(changes(stream.changes_after(Position::START).take_while(counts), seen));
         }
-        ValueRef::Object(Object::Hash(hash)) => {
+        Decoded::Object(Object::Hash(hash)) => {
             let mut fields = hash.iter_all().filter_map(|pair| field(hash, pair, seen)).peekable();
             // With its last field the key has gone, whether or not it has been removed.
             fields.peek()?;

@@ -21,6 +21,7 @@ impl Engine {
                 cursor = data.scan(cursor, |entry| match entry.value() {
                     ValueRef::String(bytes) => visit(Kind::String, bytes.len()),
                     ValueRef::Object(object) => visit(object.kind(), object.len()),
+                    ValueRef::CompressedHash(hash) => visit(Kind::Hash, hash.len()),
                     ValueRef::Module(_) => {}
                 });
                 if cursor == 0 {

@@ -45,6 +45,16 @@ impl Hash {
         Self::default()
     }
 
+    /// The bytes of a compact hash without expiry times.
+    #[inline]
+    pub(crate) fn packed(&self) -> Option<&[u8]> {
+        if let Form::Compact(packed) = &self.0 { Some(packed.as_bytes()) } else { None }
+    }
+
+    pub(crate) fn from_packed(bytes: &[u8], fields: usize) -> Self {
+        Self(Form::Compact(Packed::from_bytes(bytes, 2 * fields)))
+    }
+
     /// How many fields there are.
     #[inline]
     pub fn len(&self) -> usize {

@@ -19,6 +19,18 @@ pub(super) struct Packed {
 }
 
 impl Packed {
+    /// The reverse of [`Self::as_bytes`].
+    pub(super) fn from_bytes(elements: &[u8], items: usize) -> Self {
+        let mut bytes = Bytes::default();
+        bytes.splice(0, 0, elements.len()).copy_from_slice(elements);
+        Self { bytes, items: Count::new(items) }
+    }
+
+    #[inline]
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// How many elements there are.
     #[inline]
     pub(super) fn len(&self) -> usize {

@@ -143,7 +143,9 @@ fn string(value: Option<ValueRef<'_>>) -> Result<StringRef<'_>, CommandError> {
     match value {
         None => Ok(StringRef::default()),
         Some(ValueRef::String(string)) => Ok(string),
-        Some(ValueRef::Object(_) | ValueRef::Module(_)) => Err(CommandError::WrongType),
+        Some(ValueRef::Object(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_)) => {
+            Err(CommandError::WrongType)
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use nuthatch_proto::slot::Slot;
 
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
-use crate::store::entry::{Entry, ValueRef};
+use crate::store::entry::{Decoded, Entry};
 use crate::value::{Item, Object};
 
 /// A pattern, taken apart.
@@ -68,10 +68,10 @@ impl<'a> Pattern<'a> {
         if slots.is_followed() {
             slots.preserve_expired(cx.now, slots.db(), &key);
         }
-        match (slots.read_entry(cx, &key).map(Entry::value)?, self.field) {
-            (ValueRef::String(text), None) => Some(text.bytes().to_vec()),
-            (ValueRef::Object(Object::Hash(hash)), Some(field)) => hash.get(field).map(Item::to_vec),
-            (ValueRef::String(_), Some(_)) | (ValueRef::Object(_) | ValueRef::Module(_), _) => None,
+        match (slots.read_entry(cx, &key).map(Entry::value)?.decoded(&mut None), self.field) {
+            (Decoded::String(text), None) => Some(text.bytes().to_vec()),
+            (Decoded::Object(Object::Hash(hash)), Some(field)) => hash.get(field).map(Item::to_vec),
+            (Decoded::String(_), Some(_)) | (Decoded::Object(_) | Decoded::Module(_), _) => None,
         }
     }
 }

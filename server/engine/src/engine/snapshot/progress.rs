@@ -115,7 +115,9 @@ impl<'a> Source<'a> {
     fn held_bytes(&self, entry: &Entry) -> usize {
         2 * match entry.value() {
             ValueRef::String(_) | ValueRef::Object(_) if self.takes_parts => self.slice_bytes(entry),
-            ValueRef::String(_) | ValueRef::Object(_) | ValueRef::Module(_) => entry.plain_bytes(),
+            ValueRef::String(_) | ValueRef::Object(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_) => {
+                entry.plain_bytes()
+            }
         }
     }
 

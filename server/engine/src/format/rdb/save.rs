@@ -6,7 +6,7 @@
 use super::read::STRING_MAX;
 use super::{kind, lzf, module, stream};
 use crate::base::time_shift::TimeShift;
-use crate::store::entry::ValueRef;
+use crate::store::entry::{Decoded, ValueRef};
 use crate::value::{Hash, IntegerText, Item, Object};
 
 /// Who is to read a payload.
@@ -81,35 +81,35 @@ pub(super) fn value_in_parts(
         out.push(kind);
         key.into_iter().for_each(|key| string(out, key));
     };
-    match value {
-        ValueRef::String(bytes) => {
+    match value.decoded(&mut None) {
+        Decoded::String(bytes) => {
             begin(out, kind::STRING);
             string(out, &bytes.bytes());
         }
-        ValueRef::Module(value) => {
+        Decoded::Module(value) => {
             begin(out, kind::MODULE);
             module::save(out, value, string);
         }
-        ValueRef::Object(Object::List(list)) => {
+        Decoded::Object(Object::List(list)) => {
             begin(out, kind::LIST);
             length(out, list.len());
             list.iter().for_each(|element| item(out, element));
         }
-        ValueRef::Object(Object::Set(set)) => {
+        Decoded::Object(Object::Set(set)) => {
             begin(out, kind::SET);
             length(out, set.len());
             set.iter().for_each(|member| item(out, member));
         }
-        ValueRef::Object(Object::Hash(hash)) if hash.has_deadlines() && version == Version::Valkey => {
+        Decoded::Object(Object::Hash(hash)) if hash.has_deadlines() && version == Version::Valkey => {
             begin(out, kind::HASH_VALKEY);
             valkey_hash(out, hash, shift, item);
         }
-        ValueRef::Object(Object::Hash(hash)) if hash.has_deadlines() => {
+        Decoded::Object(Object::Hash(hash)) if hash.has_deadlines() => {
             begin(out, kind::HASH_METADATA);
             expiring_hash(out, hash, shift, item);
             return EXPIRING_HASHES;
         }
-        ValueRef::Object(Object::Hash(hash)) => {
+        Decoded::Object(Object::Hash(hash)) => {
             begin(out, kind::HASH);
             length(out, hash.len());
             for (field, value) in hash.iter() {
@@ -117,7 +117,7 @@ pub(super) fn value_in_parts(
                 item(out, value);
             }
         }
-        ValueRef::Object(Object::Stream(value)) => {
+        Decoded::Object(Object::Stream(value)) => {
             let kind = if matches!(version, Version::Oldest | Version::Valkey) {
                 kind::STREAM_2
             } else {
@@ -127,7 +127,7 @@ pub(super) fn value_in_parts(
             stream::save(out, value, kind, string, shift);
             return version.number().max(COUNTED_STREAMS);
         }
-        ValueRef::Object(Object::SortedSet(set)) => {
+        Decoded::Object(Object::SortedSet(set)) => {
             begin(out, kind::ZSET);
             length(out, set.len());
             for (member, score) in set.iter() {

@@ -105,6 +105,7 @@ impl Sliced {
             ValueRef::Module(value) => {
                 (kind::MODULE, value.divisible_bytes(), Position::Module { offset: 0, copy: None })
             }
+            ValueRef::CompressedHash(_) => return None,
             ValueRef::Object(object) if !object.is_table() || object.expiring().is_some() => return None,
             ValueRef::Object(Object::Hash(hash)) => (kind::HASH, hash.len(), scan()),
             ValueRef::Object(Object::Set(set)) => (kind::SET, set.len(), scan()),

@@ -127,7 +127,7 @@ fn is_due(now: Timestamp, compared: &mut Timestamp, hints: &Mutex<Hints>, slots:
 fn expiry_times(entry: &Entry) -> impl Iterator<Item = Timestamp> {
     let field = match entry.has_field_deadlines().then(|| entry.value()) {
         Some(ValueRef::Object(object)) => object.expiring().and_then(Hash::called),
-        Some(ValueRef::String(_) | ValueRef::Module(_)) | None => None,
+        Some(ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_)) | None => None,
     };
     entry.deadline().into_iter().chain(field)
 }

@@ -178,20 +178,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             return Err(Divergence::OtherType);
         }
         let compression = &hashed.hasher.compression;
-        let db = self.place.db;
-        meter.change(entry, |entry| {
-            if entry.encoding().is_some() {
-                compression.read(db, self.cx.now, entry);
-            }
-            let (applied, recompress) = match compression.must_recompress(db, entry) {
-                Some(streak) => (change(entry), Some(streak)),
-                None => compression.edit(db, entry, change),
-            };
-            if let Some(streak) = recompress {
-                compression.store(db, entry, streak);
-            }
-            applied
-        })
+        meter.change(entry, |entry| compression.change(self.place.db, self.cx.now, entry, change))
     }
 
     pub(super) fn put(&mut self, key: &[u8], object: Object, deadline: Option<Timestamp>) -> Applied {
@@ -302,10 +289,13 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             return self.put(key, collection.into_object(), None);
         };
         let had_deadlines = C::EXPIRES && entry.has_field_deadlines();
-        meter.change(entry, |entry| {
-            change(entry.object_mut().and_then(C::of_mut).ok_or(Divergence::OtherType)?, &limits)
-        })?;
-        let object = entry.object_mut().ok_or(Divergence::OtherType)?;
+        meter
+            .change_collection(self.cx.now, entry, |collection| change(collection, &limits))
+            .ok_or(Divergence::OtherType)??;
+        let Some(object) = entry.object_mut() else {
+            self.touch(key);
+            return Ok(());
+        };
         if object.is_empty() {
             self.slot
                 .remove(hashed, self.place)

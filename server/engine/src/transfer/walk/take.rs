@@ -10,7 +10,7 @@ use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::format::{rdb, record};
 use crate::store::effect::Effect;
-use crate::store::entry::{Entry, ValueRef};
+use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::slot::{Hashed, Place};
 use crate::store::stamp::Used;
 use crate::store::table::Table;
@@ -119,10 +119,11 @@ impl Engine {
         let enough = out.len() + walk.piece;
         let mut taken =
             Taken { place, key, enough, records: out, order: &walk.order, begin: 0, long: Vec::new() };
-        let to = match entry.value() {
-            ValueRef::String(bytes) => taken.bytes(&bytes.bytes(), entry.capacity(), large.sent),
-            ValueRef::Object(object) => taken.part(object, large.sent, &mut large.position),
-            ValueRef::Module(module) => Some(taken.module(module, large.sent)),
+        let scratch = &mut None;
+        let to = match entry.value().decoded(scratch) {
+            Decoded::String(bytes) => taken.bytes(&bytes.bytes(), entry.capacity(), large.sent),
+            Decoded::Object(object) => taken.part(object, large.sent, &mut large.position),
+            Decoded::Module(module) => Some(taken.module(module, large.sent)),
         };
         let trailer = (to == Some(Sent::All)).then(|| Trailer { deadline: entry.deadline(), used });
         walk.borrowed = taken.end(trailer.unwrap_or_default());
@@ -135,6 +136,7 @@ fn is_large(entry: &Entry, piece: usize) -> bool {
     match entry.value() {
         ValueRef::String(bytes) => bytes.len() > piece,
         ValueRef::Module(module) => module.divisible_bytes() > piece,
+        ValueRef::CompressedHash(_) => false,
         ValueRef::Object(object) => {
             (object.is_table() || matches!(object.kind(), Kind::List | Kind::Stream))
                 && object.memory_bytes() > piece
@@ -146,10 +148,11 @@ fn is_large(entry: &Entry, piece: usize) -> bool {
 fn whole(records: &mut Vec<u8>, place: Place, entry: &Entry, used: Used) -> bool {
     let (key, deadline) = (entry.key(), entry.deadline());
     let string = entry.as_string().bytes();
-    let effect = match entry.value() {
-        ValueRef::String(_) => Effect::Set { key, value: &string, deadline },
-        ValueRef::Object(object) => Effect::SetObject { key, object, deadline },
-        ValueRef::Module(module) => {
+    let scratch = &mut None;
+    let effect = match entry.value().decoded(scratch) {
+        Decoded::String(_) => Effect::Set { key, value: &string, deadline },
+        Decoded::Object(object) => Effect::SetObject { key, object, deadline },
+        Decoded::Module(module) => {
             let bytes = rdb::module::encode(module);
             let appended =
                 record::append(records, place.db, place.slot, &Effect::SetModule { key, bytes: &bytes });

@@ -63,7 +63,7 @@ impl Sweep {
         let is_due = |entry: &Entry| {
             let is_done =
                 entry.is_compressed_by(&current) || entry.heat() == Heat::Incompressible && !retries;
-            (dense.is_some() || !is_done) && LENGTHS.contains(&entry.as_string().len())
+            (dense.is_some() || !is_done) && LENGTHS.contains(&entry.compressible().len())
         };
         let mut effort = 0;
         while effort < STEP {
@@ -83,7 +83,7 @@ impl Sweep {
             effort += LOOK;
             for position in due {
                 data.change_encoding(hash, place, position, |entry| {
-                    let len = entry.as_string().len();
+                    let len = entry.compressible().len();
                     if self.keeps(entry, hot_max) {
                         return;
                     }
@@ -107,7 +107,7 @@ impl Sweep {
     /// Whether a value stays plain for being hot.
     fn keeps(&mut self, entry: &mut Entry, hot_max: u64) -> bool {
         let cools = self.goal == Goal::Cool;
-        let kept = self.kept + entry.as_string().len() as u64;
+        let kept = self.kept + entry.compressible().len() as u64;
         let keeps = kept <= hot_max && (entry.heat() == Heat::Hot || entry.heat() == Heat::Cooling && !cools);
         if keeps {
             self.kept = kept;

@@ -77,6 +77,64 @@ fn commands_reply_and_replicate_as_without_compression() {
     assert!(compressed > 300, "{compressed}");
 }
 
+/// An `HSET` of 40 fields.
+fn hash(key: &str, n: u64) -> String {
+    format!("HSET {key} {}", record(1, n).replace(['=', ';'], " ").trim_end())
+}
+
+#[test]
+fn hash_commands_reply_and_replicate_as_without_compression() {
+    let commands = "HGET a f,HGETALL a,HLEN a,HSET a f 1,HSETNX a g 2,HDEL a f,HINCRBY a n 1,HKEYS a,HSCAN a 0,HSTRLEN a f,\
+        HEXPIRE a 99 FIELDS 1 f,HPERSIST a FIELDS 1 f,HTTL a FIELDS 1 f,HGETDEL a FIELDS 1 g,HMGET a f g,TYPE a,OBJECT ENCODING a,\
+        EXPIRE a 99,PERSIST a,RENAME a b,COPY b a REPLACE,MOVE a 1,SWAPDB 0 1,DUMP a,GET a,APPEND a x,LPUSH a x,SUNION a,\
+        ZUNION 1 a,SORT a,SADD s a,SORT s BY nosort GET *->f,SET b 1,HSET b f 1,DEL a";
+    let commands: Vec<_> = commands.split(',').collect();
+    let mut cache = Cache::new();
+    let mut plain = Bench::new();
+    let mut rng = Rng::new(1);
+    (0..1500)
+        .for_each(|n| _ = [&mut cache.bench, &mut plain].map(|bench| bench.run(&hash(&n.to_string(), n))));
+    let mut compressed = 0;
+    for n in 0..3000 {
+        let command =
+            if rng.below(5) == 0 { hash("a", n) } else { commands[rng.below(commands.len())].to_owned() };
+        assert_eq!(cache.bench.run(&command), plain.run(&command), "{command}");
+        assert_eq!(cache.bench.effects(), plain.effects(), "{command}");
+        if n % 10 == 0 {
+            cache.settle(if n % 20 == 0 { AMPLE } else { FULL });
+            plain.now = cache.bench.now;
+            compressed += u64::from(cache.bench.run("MEMORY USAGE a") != plain.run("MEMORY USAGE a"));
+        }
+    }
+    assert!(compressed > 30, "{compressed}");
+    let now = Timestamp(plain.now);
+    assert_eq!(cache.bench.engine.digest(now), plain.engine.digest(now));
+}
+
+#[test]
+fn a_hash_is_plain_while_it_is_hot_or_has_a_field_that_expires() {
+    let mut cache = Cache::new();
+    (0..3000).for_each(|n| _ = cache.bench.run(&hash(&n.to_string(), n)));
+    let stats = cache.settle(AMPLE);
+    assert!(stats.values == 3000 && stats.stored_bytes * 4 < stats.plain_bytes, "{stats:?}");
+    for (commands, plain) in [
+        ("HLEN 1,HLEN 1,HLEN 1,HLEN 1", 0),
+        ("HGET 1 a,HGET 1 a,HGET 1 a,HGET 1 a", 1),
+        ("HSETEX 2 EX 99999 FIELDS 1 a 1", 2),
+    ] {
+        commands.split(',').for_each(|command| _ = cache.bench.run(command));
+        assert_eq!(cache.bench.engine.compression_stats().values, 3000 - plain, "{commands}");
+    }
+    assert_eq!([(); 3].map(|()| cache.settle(AMPLE).values)[2], 2999);
+    cache.run_out();
+    (3..1000).for_each(|n| cache.bench.check(&format!("HSET {n} a 1"), ":1"));
+    assert_eq!(
+        cache.bench.engine.compression_stats().values,
+        2999,
+        "a full cache compresses an edited hash again"
+    );
+}
+
 #[test]
 fn the_dictionary_follows_the_workload_and_goes_with_a_flush() {
     let mut cache = Cache::new();

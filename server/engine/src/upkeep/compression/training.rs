@@ -132,7 +132,7 @@ impl Sample {
             {
                 sample.dictionary.get_or_insert_with(|| Arc::clone(dictionary));
             }
-            let string = entry.as_string();
+            let string = entry.compressible();
             if seen.insert(engine.hash().of(entry.key())) && LENGTHS.contains(&string.len()) {
                 let len = string.len().min(VALUE_MAX);
                 sample.values.extend_from_slice(&string.bytes()[..len]);

@@ -76,9 +76,9 @@ impl<'a> Source<'a> {
             None => Ok(Self::Absent),
             Some(ValueRef::Object(Object::Set(set))) => Ok(Self::Set(set)),
             Some(ValueRef::Object(Object::SortedSet(set))) => Ok(Self::Sorted(set)),
-            Some(ValueRef::String(_) | ValueRef::Object(_) | ValueRef::Module(_)) => {
-                Err(CommandError::WrongType)
-            }
+            Some(
+                ValueRef::String(_) | ValueRef::Object(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_),
+            ) => Err(CommandError::WrongType),
         }
     }
 
