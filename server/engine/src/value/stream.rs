@@ -12,6 +12,7 @@ mod entries;
 mod fields;
 mod group;
 mod id;
+mod id_map;
 pub(crate) mod producers;
 
 use std::collections::BTreeMap;

@@ -276,7 +276,7 @@ pub(in crate::command) fn xautoclaim(
     group_of(cx, slots, args)?;
     if let Some(stream) = slots.look::<Stream>(cx, args.at(1))?.filter(|_| !claim.just_id) {
         announce(cx, most_delivered(stream), || {
-            let pending = stream.group(args.at(2)).into_iter().flat_map(|group| group.pending.range(first..));
+            let pending = stream.group(args.at(2)).into_iter().flat_map(|group| group.pending.from(first));
             let idle =
                 pending.take(count * ATTEMPTS).filter(|(_, entry)| is_idle(entry, claim.min_idle, claim.now));
             delivered(idle.take(count).filter_map(|(&id, _)| stream.entries().get(id)), usize::MAX)
@@ -285,7 +285,7 @@ pub(in crate::command) fn xautoclaim(
     slots.modify(cx, args.at(1), |stream, emitter| {
         claim.member.join(stream, emitter, claim.now);
         let pending_from =
-            |stream: &Stream, first| Some(*stream.group(args.at(2))?.pending.range(first..).next()?.0);
+            |stream: &Stream, first| Some(*stream.group(args.at(2))?.pending.from(first).next()?.0);
         let (mut next, mut taken, mut deleted) = (pending_from(stream, first), Vec::new(), Vec::new());
         for _ in 0..count * ATTEMPTS {
             let Some(id) = next.filter(|_| taken.len() + deleted.len() < count) else { break };

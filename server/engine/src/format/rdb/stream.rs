@@ -130,7 +130,7 @@ fn save_group(
     save_id(out, group.cursor.last);
     number(out, group.cursor.read.unwrap_or(NONE));
     length(out, group.pending.len());
-    for (id, pending) in &group.pending {
+    for (id, pending) in group.pending.iter() {
         out.extend(id.to_bytes());
         out.extend(shift.apply(pending.delivery.time).0.to_le_bytes());
         number(out, pending.delivery.count);
@@ -146,7 +146,7 @@ fn save_group(
         }
         length(out, consumer.pending.len());
         flush(out);
-        for id in &consumer.pending {
+        for id in consumer.pending.keys() {
             out.extend(id.to_bytes());
             flush(out);
         }

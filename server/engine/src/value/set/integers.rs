@@ -1,4 +1,4 @@
-//! A sorted array of distinct integers, each as wide as the widest needs: two, four or eight bytes.
+//! A sorted array of distinct integers, each as wide as the widest needs: two, three, four or eight bytes.
 //!
 //! This is Redis's `intset`. A wider newcomer widens the whole array once; it never narrows again. Looking up is a
 //! binary search, inserting moves what is greater. Memory grows from one of the allocator's sizes to the next.
@@ -17,6 +17,7 @@ pub(super) struct Integers {
 enum Width {
     #[default]
     Two = 2,
+    Three = 3,
     Four = 4,
     Eight = 8,
 }
@@ -25,6 +26,8 @@ impl Width {
     fn of(number: i64) -> Self {
         if i16::try_from(number).is_ok() {
             Self::Two
+        } else if (-1 << 23..1 << 23).contains(&number) {
+            Self::Three
         } else if i32::try_from(number).is_ok() {
             Self::Four
         } else {
@@ -119,6 +122,7 @@ impl Integers {
 fn read(bytes: &[u8], width: Width) -> i64 {
     match width {
         Width::Two => i64::from(i16::from_le_bytes([bytes[0], bytes[1]])),
+        Width::Three => i64::from(i32::from_le_bytes([0, bytes[0], bytes[1], bytes[2]]) >> 8),
         Width::Four => i64::from(i32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])),
         Width::Eight => {
             let mut wide = [0; 8];
@@ -160,11 +164,11 @@ mod tests {
     #[test]
     fn is_as_wide_as_the_widest() {
         let mut integers = Integers::default();
-        for (number, bytes) in [(1, 2), (-32_768, 4), (32_768, 12), (i64::MIN, 32)] {
+        for (number, bytes) in [(1, 2), (-32_768, 4), (32_768, 9), (1 << 23, 16), (i64::MIN, 40)] {
             assert!(integers.insert(number));
             assert_eq!(integers.bytes.len(), bytes);
         }
-        assert!(integers.iter().eq([i64::MIN, -32_768, 1, 32_768]));
+        assert!(integers.iter().eq([i64::MIN, -32_768, 1, 32_768, 1 << 23]));
     }
 
     #[test]

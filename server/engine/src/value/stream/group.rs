@@ -10,13 +10,14 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_slab::movable;
 
 use super::change::Part;
+use super::id_map::IdMap;
 use super::{StreamChange, StreamId};
 use crate::base::defrag_pass::Pass;
 use crate::base::time_shift::TimeShift;
 use crate::base::work;
 
-/// About how many bytes a consumer or a pending entry takes in trees that are half full.
-const PART_BYTES: usize = 128;
+/// About how many bytes a consumer or a pending entry takes.
+const PART_BYTES: usize = 72;
 
 /// The consumer that stores the entries released by XNACK. It is hidden until a client uses the same name.
 pub(crate) const UNOWNED: &[u8] = b"";
@@ -76,7 +77,7 @@ impl Delivery {
 pub(crate) struct Consumer {
     pub(crate) name: Arc<[u8]>,
     pub(crate) activity: Activity,
-    pub(crate) pending: BTreeSet<StreamId>,
+    pub(crate) pending: IdMap<()>,
 }
 
 impl Consumer {
@@ -105,7 +106,7 @@ impl Pending {
 pub(crate) struct Group {
     pub(crate) cursor: Cursor,
     pub(crate) consumers: BTreeMap<Arc<[u8]>, Consumer>,
-    pub(crate) pending: BTreeMap<StreamId, Pending>,
+    pub(crate) pending: IdMap<Pending>,
     /// `pending` by delivery time. Only groups that are read with CLAIM pay for it.
     by_time: OnceLock<BTreeSet<(Timestamp, StreamId)>>,
     /// How long the names of the consumers are together.
@@ -151,8 +152,8 @@ impl Group {
         }
         let consumers = self.consumers.values();
         consumers
-            .flat_map(|consumer| consumer.pending.iter().map(address).chain([address(consumer)]))
-            .chain(self.pending.values().map(address))
+            .flat_map(|consumer| consumer.pending.addresses().chain([address(consumer)]))
+            .chain(self.pending.addresses())
             .chain(self.by_time.get().into_iter().flatten().map(address))
             .chain([address(self)])
     }
@@ -167,11 +168,10 @@ impl Group {
         first: StreamId,
         consumer: Option<&[u8]>,
     ) -> impl Iterator<Item = (&StreamId, &Pending)> + use<'_> {
-        let all = consumer.is_none().then(|| self.pending.range(first..));
-        let own = consumer
-            .and_then(|name| self.consumers.get(name))
-            .map(|consumer| consumer.pending.range(first..));
-        let own = own.into_iter().flatten().filter_map(|id| self.pending.get_key_value(id));
+        let all = consumer.is_none().then(|| self.pending.from(first));
+        let own =
+            consumer.and_then(|name| self.consumers.get(name)).map(|consumer| consumer.pending.from(first));
+        let own = own.into_iter().flatten().filter_map(|(id, ())| Some((id, self.pending.get(id)?)));
         all.into_iter().flatten().chain(own.filter(|(_, pending)| !pending.is_released()))
     }
 
@@ -214,7 +214,7 @@ impl Group {
             let name = Arc::from(name);
             movable(|| {
                 self.consumers
-                    .insert(Arc::clone(&name), Consumer { name, activity, pending: BTreeSet::new() })
+                    .insert(Arc::clone(&name), Consumer { name, activity, pending: IdMap::default() })
             });
         }
         is_new
@@ -229,16 +229,15 @@ impl Group {
     pub(super) fn expel(&mut self, name: &[u8]) -> bool {
         let Some(consumer) = self.consumers.remove(name) else { return false };
         self.names -= name.len();
-        consumer.pending.iter().for_each(|&id| _ = self.acknowledge(id));
+        consumer.pending.keys().for_each(|&id| _ = self.acknowledge(id));
         true
     }
 
     /// Has an entry be pending with that consumer, whoever had it; whether there is one.
     pub(super) fn deliver(&mut self, name: &[u8], id: StreamId, delivery: Delivery) -> bool {
         let Some(consumer) = self.consumers.get_mut(name) else { return false };
-        let is_new = movable(|| consumer.pending.insert(id));
-        let before =
-            movable(|| self.pending.insert(id, Pending { consumer: Arc::clone(&consumer.name), delivery }));
+        let is_new = consumer.pending.insert(id, ()).is_none();
+        let before = self.pending.insert(id, Pending { consumer: Arc::clone(&consumer.name), delivery });
         if let Some(index) = self.by_time.get_mut() {
             before.iter().for_each(|before| _ = index.remove(&(before.delivery.time, id)));
             index.insert((delivery.time, id));
@@ -251,7 +250,7 @@ impl Group {
 
     /// Has an entry be pending no more; whether it was.
     pub(super) fn acknowledge(&mut self, id: StreamId) -> bool {
-        let Some(pending) = self.pending.remove(&id) else { return false };
+        let Some(pending) = self.pending.remove(id) else { return false };
         if let Some(index) = self.by_time.get_mut() {
             index.remove(&(pending.delivery.time, id));
         }
@@ -261,7 +260,7 @@ impl Group {
 
     fn relieve(&mut self, name: &[u8], id: StreamId) {
         if let Some(consumer) = self.consumers.get_mut(name) {
-            consumer.pending.remove(&id);
+            consumer.pending.remove(id);
         }
     }
 
@@ -282,10 +281,9 @@ impl Group {
         let consumers = consumers.map(move |(consumer, &Consumer { activity, .. })| {
             StreamChange::ConsumerCreate { group, consumer, activity }
         });
-        let pending =
-            self.pending.range((pending, Unbounded)).map(move |(&id, Pending { consumer, delivery })| {
-                StreamChange::Deliver { group, consumer, id, delivery: *delivery }
-            });
+        let pending = self.pending.above(pending).map(move |(&id, Pending { consumer, delivery })| {
+            StreamChange::Deliver { group, consumer, id, delivery: *delivery }
+        });
         itself.into_iter().chain(consumers).chain(pending)
     }
 
@@ -310,8 +308,9 @@ impl Group {
 
     /// Frees a part of a group that is not used any more; whether there was one left.
     pub(super) fn shed(&mut self) -> bool {
-        match self.pending.last_key_value() {
-            Some((&id, _)) => self.acknowledge(id),
+        let last = self.pending.keys().next_back().copied();
+        match last {
+            Some(id) => self.acknowledge(id),
             None => self.consumers.pop_last().is_some(),
         }
     }
