@@ -12,8 +12,10 @@ const LIMIT: u64 = 16 << 20;
 /// Twice the limit in plain bytes.
 const KEYS: u64 = 2 * LIMIT / 2048;
 #[rustfmt::skip]
-const OPTIONS: [&str; 8] =
-    ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru", "--value-compression", "yes", "--enable-debug-command", "yes"];
+const OPTIONS: [&str; 10] = [
+    "--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru", "--value-compression", "yes", "--enable-debug-command", "yes",
+    "--hash-max-listpack-value", "4096",
+];
 
 /// Random digits, which shrink to about half.
 pub(crate) fn hex(seed: u64, len: usize) -> String {
@@ -32,6 +34,14 @@ fn for_keys(server: &Server, command: &str, keys: Range<u64>) {
     for batch in Vec::from_iter(keys).chunks(100) {
         client.run_pipeline(&Vec::from_iter(batch.iter().map(request)));
     }
+}
+
+/// Writes as many hashes as strings. Returns the digest.
+fn fill_mixed(server: &Server) -> String {
+    for_keys(server, "SET # $", 0..KEYS / 2);
+    for_keys(server, "HSET # name ada text $", KEYS / 2..KEYS);
+    assert_eq!(server.run("DBSIZE"), KEYS.to_string());
+    server.run("DEBUG DIGEST")
 }
 
 /// Returns the digest.
@@ -66,7 +76,7 @@ fn check(server: &Server, digest: &str) {
 fn twice_the_limit_survives_restarts_a_resync_and_a_restore() {
     simulate!();
     let mut primary = Server::standalone(SERVER, &OPTIONS);
-    let digest = fill(&primary);
+    let digest = fill_mixed(&primary);
     primary.ok("SAVE");
     primary.restart();
     check(&primary, &digest);
@@ -95,7 +105,7 @@ fn twice_the_limit_survives_a_resync_a_failover_a_migration_and_a_standby() {
     let options = OPTIONS;
     let cluster = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 0 }, &options);
     let [primary] = cluster.into_array();
-    let digest = fill(&primary);
+    let digest = fill_mixed(&primary);
     let cluster =
         Cluster::new(vec![primary, Server::start(SERVER, &options), Server::start(SERVER, &options)]);
     cluster[1..].iter().for_each(|node| node.meet(&cluster[0]));
@@ -131,6 +141,22 @@ fn turning_it_on_editing_and_turning_it_off_evict_nothing() {
     check(&server, &digest);
     server.ok("FLUSHALL");
     eventually("the dictionary is gone", || server.number("compression_dictionaries") == 0);
+}
+
+#[test]
+fn a_full_cache_of_hashes_takes_edits_and_expiry_times_on_every_key() {
+    simulate!();
+    let options = ["--memory-limit", "64mb", "--maxmemory", "0", "--repl-diskless-sync-delay", "0"];
+    let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &[&OPTIONS[..], &options].concat()));
+    replica.ok("CONFIG SET value-compression no memory-limit 0");
+    replica.follow(&primary);
+    for_keys(&primary, "HSET # name ada text $", 0..6 * KEYS);
+    assert!(primary.number("evicted_keys") > 0 && primary.number("compression_saved_bytes") > 64 << 20);
+    for command in ["HSET # name grace", "HEXPIRE # 100000 FIELDS 1 name"] {
+        for_keys(&primary, command, 0..6 * KEYS);
+        eventually("the plain replica agrees", || replica.run("DEBUG DIGEST") == primary.run("DEBUG DIGEST"));
+        assert!(primary.peak_resident() <= 64 << 20, "{command}: {} bytes", primary.peak_resident());
+    }
 }
 
 #[test]

@@ -61,6 +61,17 @@ fn standalone() {
 }
 
 #[test]
+fn compressed_with_a_replica() {
+    let nodes = [Kind::Standalone; 2].map(start);
+    for node in &nodes {
+        node.ok("CONFIG SET value-compression yes");
+    }
+    nodes[1].follow(&nodes[0]);
+    check(&nodes, &[(0, Port::Data), (0, Port::Memcached)]);
+    assert!(nodes.iter().all(|node| node.number("compressed_values") > 0));
+}
+
+#[test]
 fn with_a_replica() {
     let nodes = [Kind::Standalone; 2].map(start);
     nodes[1].follow(&nodes[0]);

@@ -65,6 +65,7 @@ mod single_layout;
 mod slow_commands;
 #[cfg(target_os = "linux")]
 mod slow_snapshots;
+mod small_nodes;
 mod snapshot_memory;
 mod stalls;
 mod standby;

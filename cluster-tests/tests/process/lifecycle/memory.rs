@@ -170,7 +170,10 @@ pub(super) fn fill(deployment: &Deployment, seed: u64) {
     }
     if deployment.has(Compressed) {
         let write = format!("SET {{{}}}cached:{seed} {} EX 100000000", TAGS[0], hex(seed, 8000));
-        owner.run_all(&["SELECT 2", &write]);
+        let key = format!("{{{}}}cached:hash:{seed}", TAGS[0]);
+        let fields = String::from_iter((0..8).map(|field| format!(" {field} {}", hex(seed + field, 1000))));
+        let hash = [format!("HSET {key}{fields}"), format!("EXPIRE {key} 100000000")];
+        owner.run_all(&["SELECT 2", &write, "MULTI", &hash[0], &hash[1], "EXEC"]);
         for &member in &deployment.shards[deployment.shard_of(TAGS[0])].members {
             eventually("values are compressed", || {
                 deployment.nodes[member].server.number("compressed_values") > 0

@@ -1,0 +1,48 @@
+//! A node's fixed costs follow its limit, and a database costs what it holds.
+
+use nuthatch_harness::{Server, eventually};
+
+use crate::SERVER;
+use crate::request_memory::{fill, store};
+
+/// Runs a command in each database.
+fn in_each(server: &Server, databases: usize, command: &str) {
+    let lines = (0..databases).flat_map(|db| [format!("SELECT {db}"), command.to_owned()]);
+    let requests = Vec::from_iter(lines.map(|line| Vec::from_iter(line.split(' ').map(str::to_owned))));
+    server.connect().run_pipeline(&requests);
+}
+
+#[test]
+fn a_database_costs_what_it_holds() {
+    simulate!();
+    let server = Server::standalone(SERVER, &["--databases", "65536"]);
+    let growth = {
+        let before = server.number("used_memory");
+        move |server: &Server| server.number("used_memory").saturating_sub(before)
+    };
+    in_each(&server, 65_536, "GET theme");
+    assert!(growth(&server) < 1 << 20, "reads take {} bytes", growth(&server));
+    in_each(&server, 1000, "SET theme dark EX 1000");
+    server.ok("SAVE");
+    assert!(growth(&server) < 8 << 20, "one key in each takes {} bytes", growth(&server));
+
+    let keys = String::from_iter((0..20_000).map(|key| format!(" {key} value")));
+    in_each(&server, 20, &format!("MSET{keys}"));
+    server.ok("FLUSHALL SYNC");
+    eventually("the slots go with their keys", || growth(&server) < 6 << 20);
+}
+
+#[test]
+fn a_small_node_holds_data_within_its_limit() {
+    simulate!();
+    for (limit, keys) in [(24_u64, 4_000), (32, 11_000)] {
+        let options = ["--memory-limit", &format!("{limit}mb"), "--maxmemory-policy", "allkeys-lru"];
+        let server = Server::standalone(SERVER, &options);
+        assert!(server.log().contains(&format!("Memory limit bytes={} source=memory-limit", limit << 20)));
+        fill(&server, "old:");
+        store(&server, "new:", 0..50_000, 1000);
+        let held: usize = server.run("DBSIZE").parse().unwrap();
+        assert!(held >= keys, "{held} keys in {limit} MiB: {}", server.run("INFO memory"));
+        assert!(server.peak_resident() <= limit << 20, "{} bytes in {limit} MiB", server.peak_resident());
+    }
+}
