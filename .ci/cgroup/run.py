@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Checks that the kernel kills no full cache in a real cgroup of 256 MiB.
+"""Checks that the kernel kills no full cache in a real cgroup, of 256 MiB unless the case names another size.
 
-usage: .ci/cgroup/run.py BINARY [slow_readers | second_process | dev | dev_grows]...
+usage: .ci/cgroup/run.py BINARY [slow_readers | second_process | dev | dev_grows | small | smallest]...
 
 Needs x86-64, apt's package lists, redis-cli and redis-benchmark.
 """
@@ -80,8 +80,23 @@ def dev_grows(guest: Guest) -> None:
     await_limit(alone)
 
 
+def small(guest: Guest, mib: int = 32) -> None:
+    """A cache in a container of 32 MiB is turned over, saved and asked for its statistics."""
+    guest.run(f"new_container {mib}M")
+    guest.run(f"inside nuthatch server {CACHE} >log 2>&1 & retry redis-cli -e ping && fill 6379 a 600")
+    guest.run("redis-benchmark --csv -r 100000000 -n 40000 -P 16 -c 4 -d 1000 -t set && redis-cli -e eval 'return 1' 0")
+    guest.run("redis-cli -e save")
+    assert info(guest, 6379, "evicted_keys") > 0, "the cache is not full"
+    print(f"{info(guest, 6379, 'mem_data') >> 20} MiB of data in {mib} MiB")
+
+
+def smallest(guest: Guest) -> None:
+    """The same in 24 MiB."""
+    small(guest, 24)
+
+
 def main(arguments: list[str]) -> None:
-    cases = {case.__name__: case for case in (slow_readers, second_process, dev, dev_grows)}
+    cases = {case.__name__: case for case in (slow_readers, second_process, dev, dev_grows, small, smallest)}
     if not arguments or not set(arguments[1:]) <= set(cases):
         sys.exit(__doc__)
     failed = []
