@@ -95,7 +95,7 @@ const UNSAFE_FILES: [&str; 20] = [
     // The kernel is asked to copy memory into huge pages.
     "server/node/src/sys/full_memory.rs",
     // And told which of the program's pages are not needed.
-    "server/node/src/sys/start_pages.rs",
+    "server/node/src/sys/code_pages.rs",
     // `daemonize` forks and replaces the standard streams.
     "server/node/src/sys/daemon.rs",
     // What runs before `main`.

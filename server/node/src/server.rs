@@ -48,7 +48,7 @@ use crate::storage::load::CannotLoad;
 use crate::sys::clock::{self};
 use crate::sys::memory::{self};
 use crate::sys::supervisor::Supervisor;
-use crate::sys::{huge_pages, limits, start_pages};
+use crate::sys::{code_pages, huge_pages, limits};
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::log;
 use crate::transport::bind;
@@ -286,7 +286,7 @@ async fn become_ready(
     }
     let link = redis_link::start(Arc::clone(node)).inspect_err(|_| node.stop())?;
     tracing::info!("Ready to accept connections tcp");
-    start_pages::give_back();
+    code_pages::unmap();
     on_ready();
     Ok(Some(link))
 }

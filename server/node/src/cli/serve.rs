@@ -7,6 +7,7 @@ use nuthatch_config::{Config, Request, reference};
 use super::{fail, say, version};
 use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
 use crate::storage::permissions;
+use crate::sys::code_pages;
 use crate::sys::daemon::{self, Daemon, Forked};
 use crate::sys::supervisor::Supervisor;
 
@@ -24,6 +25,7 @@ pub(super) enum Mode {
 }
 
 pub(super) fn run(arguments: &[String], mode: Mode) -> ExitCode {
+    code_pages::limit_fault_around();
     let config = match Config::from_arguments(arguments) {
         Ok(Request::Run(config)) => *config,
         Ok(Request::Version) => return say(&version()),

@@ -64,6 +64,9 @@ pub(super) struct FullMemory {
     due: Instant,
     /// When the controller was last seen compacting. The pages that it frees would split new huge pages again.
     compacted: Option<Instant>,
+    /// The process's own mappings, and the size of its address space when they were read.
+    own: Vec<Mapping>,
+    mapped: u64,
 }
 
 impl FullMemory {
@@ -75,7 +78,17 @@ impl FullMemory {
             && huge_pages_were_on();
         let pages = is_possible.then(|| File::open("/proc/self/pagemap").ok()).flatten();
         let now = clock::monotonic();
-        Self { pages, seen: HashSet::new(), since: now, next: 0, resident: 0, due: now, compacted: None }
+        Self {
+            pages,
+            seen: HashSet::new(),
+            since: now,
+            next: 0,
+            resident: 0,
+            due: now,
+            compacted: None,
+            own: Vec::new(),
+            mapped: 0,
+        }
     }
 
     /// Works for a slice if one is due. A pass begins only when a [`PERIOD`] is over. Returns when to call again.
@@ -103,7 +116,12 @@ impl FullMemory {
         if self.next == 0 && !self.begin_pass(may_collapse) {
             return;
         }
-        let own = Vec::from_iter(mappings::all().into_iter().filter(is_own));
+        // Reading the mappings takes far longer than a slice.
+        let mapped = memory::mapped();
+        if std::mem::replace(&mut self.mapped, mapped) != mapped {
+            self.own = mappings::matching(is_own);
+        }
+        let own = self.own.clone();
         let began = clock::monotonic();
         for mapping in &own {
             let mut at = mapping.start.next_multiple_of(HUGE).max(self.next);

@@ -1,8 +1,9 @@
 //! What is mapped into the process: the lines of `/proc/self/maps` (`proc_pid_maps(5)`).
 //!
-//! Neighbours: [`full_memory`](super::full_memory) and [`start_pages`](super::start_pages) choose among them.
+//! Neighbours: [`full_memory`](super::full_memory) and [`code_pages`](super::code_pages) choose among them.
 
-use std::fs;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 
 /// One mapping.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,8 +37,9 @@ impl Mapping {
     }
 }
 
-/// All of them, as they are now; none where the system does not say.
-pub(super) fn all() -> Vec<Mapping> {
-    let maps = fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    maps.lines().filter_map(Mapping::read).collect()
+/// Those that are wanted, as they are now; none where the system does not say. There are thousands in all.
+pub(super) fn matching(is_wanted: impl Fn(&Mapping) -> bool) -> Vec<Mapping> {
+    let Ok(maps) = File::open("/proc/self/maps") else { return Vec::new() };
+    let lines = BufReader::new(maps).split(b'\n').map_while(Result::ok);
+    lines.filter_map(|line| Mapping::read(&String::from_utf8_lossy(&line))).filter(is_wanted).collect()
 }

@@ -180,6 +180,11 @@ pub(crate) fn resident_files() -> u64 {
     statm(2)
 }
 
+/// The size of the process's address space.
+pub(crate) fn mapped() -> u64 {
+    statm(0)
+}
+
 fn statm(column: usize) -> u64 {
     // Writers near `memory-limit` measure often, so the file stays open.
     static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());

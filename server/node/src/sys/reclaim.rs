@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::defrag::{self, Pace, Scheduler};
 use super::memory::{self, BUDGET};
 use super::slabs::SLABS;
-use super::{allocator, clock, compression, start_pages};
+use super::{allocator, clock, code_pages, compression};
 
 /// How often free pages return to the system, and the cgroup's limit is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -99,6 +99,13 @@ pub(crate) fn log_limit(config: &Config) {
             );
         }
         (None, _) => tracing::info!("Memory limit: none, as `memory-limit` is 0"),
+    }
+}
+
+/// Follows a measurement, because the code that is in use returns at once.
+fn unmap_excess_code(report: &Report, is_period_over: bool) {
+    if is_period_over && report.code > BUDGET.share(Share::Code) as u64 {
+        code_pages::unmap();
     }
 }
 
@@ -273,10 +280,7 @@ impl Reclaimer {
             is_compressing: compressed.has_worked,
         };
         let next = BUDGET.step(&report, event);
-        // After the measurement, because the code that is in use returns at once.
-        if is_period_over && report.code > BUDGET.share(Share::Code) as u64 {
-            start_pages::give_back();
-        }
+        unmap_excess_code(&report, is_period_over);
         BUDGET.process.stepped.notify_waiters();
         let is_awaited = next == ProcessState::Evicting || BUDGET.has_unmet_demand();
         if is_awaited && BUDGET.is_above_limit(0, 0) {
