@@ -41,7 +41,7 @@ pub(crate) struct LooseElement(Chunk);
 
 impl LooseElement {
     pub(crate) fn new(text: &[u8]) -> Self {
-        Self(Row::chunk_of(End::Right, Item::new(text)))
+        Self(Row::chunk_of(End::Right, Item::new(text), CHUNK))
     }
 }
 

@@ -32,8 +32,11 @@ pub(super) struct Expiring {
     /// Of one of the other forms.
     pub(super) fields: Hash,
     deadlines: SortedSet,
+    /// The time of score 0. Expiry times are mostly near each other, and small scores take fewer bytes.
+    base: Timestamp,
     called: Timestamp,
-    hidden: VecDeque<Hidden>,
+    #[expect(clippy::box_collection, reason = "few hashes have any, and a pointer is a quarter of the size")]
+    hidden: Option<Box<VecDeque<Hidden>>>,
 }
 
 /// A field that stands aside.
@@ -46,7 +49,15 @@ struct Hidden {
 impl Expiring {
     /// The same fields, none with a deadline yet.
     pub(super) fn new(fields: Hash) -> Self {
-        Self { fields, deadlines: SortedSet::default(), called: NOBODY, hidden: VecDeque::new() }
+        Self { fields, deadlines: SortedSet::default(), base: Timestamp(0), called: NOBODY, hidden: None }
+    }
+
+    fn timestamp(&self, score: f64) -> Timestamp {
+        Timestamp(self.base.0.wrapping_add_signed(score as i64))
+    }
+
+    fn hidden_len(&self) -> usize {
+        self.hidden.as_ref().map_or(0, |hidden| hidden.len())
     }
 
     /// What `OBJECT ENCODING` says.
@@ -65,7 +76,7 @@ impl Expiring {
 
     /// How many allocations dropping it frees.
     pub(super) fn free_effort(&self) -> usize {
-        self.fields.free_effort() + self.deadlines.free_effort() + self.hidden.len()
+        self.fields.free_effort() + self.deadlines.free_effort() + self.hidden_len()
     }
 
     pub(super) fn defrag(&mut self, pass: &mut Pass) {
@@ -75,25 +86,33 @@ impl Expiring {
 
     /// See [`crate::value::Object::shed`].
     pub(super) fn shed(&mut self, most: usize) -> usize {
-        let hidden = self.hidden.len().min(most);
-        self.hidden.truncate(self.hidden.len() - hidden);
+        let hidden = self.hidden_len().min(most);
+        if let Some(all) = &mut self.hidden {
+            all.truncate(all.len() - hidden);
+        }
         let fields = self.fields.shed(most - hidden);
         hidden + fields + self.deadlines.shed(most - hidden - fields)
     }
 
     /// A field's deadline.
     pub(super) fn deadline(&self, field: &[u8]) -> Option<Timestamp> {
-        self.deadlines.score(field).map(timestamp)
+        self.deadlines.score(field).map(|score| self.timestamp(score))
     }
 
     /// Gives a field that is there a deadline.
     pub(super) fn set_deadline(&mut self, field: &[u8], deadline: Timestamp, limits: &Limits) {
-        self.deadlines.upsert(field, limits, |_| Some(deadline.0 as f64));
+        if self.deadlines.is_empty() {
+            self.base = deadline;
+        }
+        let score = deadline.0.wrapping_sub(self.base.0).cast_signed() as f64;
+        self.deadlines.upsert(field, limits, |_| Some(score));
     }
 
     pub(super) fn shift_times(&mut self, shift: TimeShift, limits: &Limits) {
+        let base = self.base;
         for (field, score) in std::mem::take(&mut self.deadlines).iter() {
-            self.set_deadline(&field.to_vec(), shift.apply(timestamp(score)), limits);
+            let deadline = Timestamp(base.0.wrapping_add_signed(score as i64));
+            self.set_deadline(&field.to_vec(), shift.apply(deadline), limits);
         }
     }
 
@@ -111,54 +130,54 @@ impl Expiring {
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         self.clear_deadline(field);
         let aside = self.hidden().position(|(name, _)| name == field);
-        aside.and_then(|place| self.hidden.remove(place)).is_some() || self.fields.remove(field)
+        aside.and_then(|place| self.hidden.as_mut()?.remove(place)).is_some() || self.fields.remove(field)
     }
 
     /// Puts aside the fields whose deadlines have come, until [`Self::show_hidden`].
     pub(super) fn hide_expired(&mut self, now: Timestamp) {
         loop {
-            let next = self.hidden.len();
+            let next = self.hidden_len();
             let Some((field, score)) = self.deadlines.range(next..next + 1).next() else { break };
             let field = field.to_vec();
-            let Some(value) = self.fields.get(&field).filter(|_| timestamp(score) <= now) else { break };
+            let Some(value) = self.fields.get(&field).filter(|_| self.timestamp(score) <= now) else { break };
             let value = value.to_vec().into();
-            self.hidden.push_back(Hidden { field: field.as_slice().into(), value });
+            self.hidden.get_or_insert_default().push_back(Hidden { field: field.as_slice().into(), value });
             self.fields.remove(&field);
         }
     }
 
     pub(super) fn latest_hidden(&self) -> Option<Timestamp> {
-        self.deadline(&self.hidden.back()?.field)
+        self.deadline(&self.hidden.as_ref()?.back()?.field)
     }
 
     /// Puts back what stands aside.
     pub(super) fn show_hidden(&mut self, limits: &Limits) {
-        for Hidden { field, value } in self.hidden.drain(..) {
+        for Hidden { field, value } in self.hidden.take().into_iter().flat_map(|hidden| *hidden) {
             self.fields.set(&field, &value, limits);
         }
     }
 
     /// What stands aside.
     pub(super) fn hidden(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.hidden.iter().map(|hidden| (&*hidden.field, &*hidden.value))
+        self.hidden.iter().flat_map(|all| all.iter()).map(|hidden| (&*hidden.field, &*hidden.value))
     }
 
     /// Whether the deadlines of all fields have come.
     pub(super) fn is_over(&self, now: Timestamp) -> bool {
         let latest = self.deadlines.extreme(Extreme::Highest);
-        self.deadlines.len() == self.fields.len() + self.hidden.len()
-            && latest.is_some_and(|(_, score)| timestamp(score) <= now)
+        self.deadlines.len() == self.fields.len() + self.hidden_len()
+            && latest.is_some_and(|(_, score)| self.timestamp(score) <= now)
     }
 
     /// The earliest deadline.
     pub(super) fn next_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.range(0..1).next().map(|(_, score)| timestamp(score))
+        self.deadlines.range(0..1).next().map(|(_, score)| self.timestamp(score))
     }
 
     /// Takes the field with the earliest deadline away, if that has come; its name.
     pub(super) fn pop_expired(&mut self, now: Timestamp) -> Option<Vec<u8>> {
         let (field, score) = self.deadlines.range(0..1).next()?;
-        if timestamp(score) > now {
+        if self.timestamp(score) > now {
             return None;
         }
         let field = field.to_vec();
@@ -185,8 +204,4 @@ impl Expiring {
             next
         })
     }
-}
-
-fn timestamp(score: f64) -> Timestamp {
-    Timestamp(score as u64)
 }

@@ -119,14 +119,15 @@ impl Row {
             (self.items, self.memory) = (self.items + 1, self.memory + after - before);
             return;
         }
-        self.push_chunk(end, Self::chunk_of(end, item));
+        // A whole chunk would add half to a list that has just outgrown its compact form.
+        self.push_chunk(end, Self::chunk_of(end, item, CHUNK.min(self.memory / 8)));
     }
 
-    /// A chunk for that end with one element.
-    pub(super) fn chunk_of(end: End, item: Item<'_>) -> Chunk {
+    /// A chunk for that end with one element, and a buffer of about `size` bytes.
+    pub(super) fn chunk_of(end: End, item: Item<'_>, size: usize) -> Chunk {
         let cost = Chunk::cost(item);
         // Elements tend to be alike, and long ones would leave much of a chunk unused.
-        let capacity = if cost > CHUNK / 8 { cost.max(CHUNK / cost * cost) } else { CHUNK };
+        let capacity = if cost > size / 8 { cost.max(size / cost * cost) } else { size };
         let mut chunk = Chunk::new(end, capacity);
         chunk.push(end, item, cost, CHUNK);
         chunk
