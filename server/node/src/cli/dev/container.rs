@@ -11,7 +11,7 @@ use super::form::{FormError, connect, seen, text};
 use super::grow::field;
 use super::table::say;
 
-/// The lowest `memory-limit`.
+/// A cluster node with less holds next to nothing.
 const SHARE_MIN: u64 = 32 << 20;
 /// The kernel's buffers keep one part in so many.
 const KERNEL_PART: u64 = 16;
