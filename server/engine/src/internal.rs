@@ -28,6 +28,7 @@ pub use crate::format::foreign_search::ForeignSearch;
 pub use crate::format::rdb::checksum::Crc64;
 pub use crate::format::rdb::file::INDEXES_FIELD;
 pub use crate::format::record;
+pub use crate::store::codec::force_compression;
 pub use crate::store::effect::{Effect, EffectSink, Running};
 pub use crate::store::mark::OnBusy;
 pub use crate::store::tuning::Uses;

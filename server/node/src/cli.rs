@@ -73,6 +73,8 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     clock::begin_at_rate();
     #[cfg(debug_assertions)]
     crate::sys::failpoints::enable_switch_points();
+    #[cfg(debug_assertions)]
+    crate::sys::failpoints::force_compression_if_set();
     if let Err(error) = mutation::begin() {
         return fail(&format!("nuthatch: {error}\n"));
     }

@@ -18,6 +18,18 @@ use zstd::zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFor
 
 use crate::base::charge::CodecCharge;
 
+static IS_FORCED: AtomicBool = AtomicBool::new(false);
+
+/// For tests, in a build with assertions: all compact hashes of the process stay compressed, even small and hot ones.
+pub fn force_compression() {
+    IS_FORCED.store(true, Relaxed);
+}
+
+#[inline]
+pub(crate) fn is_forced() -> bool {
+    cfg!(debug_assertions) && IS_FORCED.load(Relaxed)
+}
+
 /// The level for writes, and the slower one for data that almost fits.
 pub(crate) const FAST: i32 = 1;
 pub(crate) const DENSE: i32 = 6;
@@ -251,7 +263,7 @@ impl Encoder {
             charge.set(context.sizeof());
             len
         });
-        if len.ok()? + overhead > value.len() - value.len() / 8 {
+        if len.ok()? + overhead > value.len() - value.len() / 8 && !is_forced() {
             return None;
         }
         if value.len() >= LONG {

@@ -13,8 +13,9 @@ use std::sync::{Arc, OnceLock};
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::RwLock;
 
-use super::codec::{Encoder, Totals};
+use super::codec::{Encoder, Totals, is_forced};
 use super::entry::{Entry, Heat, Streak};
+use crate::value::Kind;
 
 /// Shorter strings gain nothing, and longer ones would hold their slot's lock for milliseconds on each read.
 pub(crate) const LENGTHS: RangeInclusive<usize> = 64..=1 << 20;
@@ -165,7 +166,7 @@ impl Compression {
 
     pub(crate) fn store(&self, db: usize, entry: &mut Entry, streak: Streak) {
         let len = entry.compressible().len();
-        if LENGTHS.contains(&len) {
+        if LENGTHS.contains(&len) || (is_forced() && len > 0 && entry.kind() == Some(Kind::Hash)) {
             let database = self.database(db);
             let values = database.compress(entry, streak);
             if values > 0 {
@@ -278,7 +279,7 @@ impl Compression {
 
     /// Keeps an edited value plain, unless it has outgrown its memory. It had that length, of which so much was counted as hot.
     fn end_edit(&self, db: usize, entry: &mut Entry, (len, hot_len): (usize, usize)) -> Option<Streak> {
-        if !self.may_grow(db, entry, len) {
+        if is_forced() || !self.may_grow(db, entry, len) {
             return Some(Streak::default());
         }
         self.keep_plain(db, entry, hot_len);
@@ -307,7 +308,7 @@ impl Compression {
     }
 
     fn take_credit(&self, db: usize, entry: &Entry) -> bool {
-        self.database(db).signals.take_credit(entry.compressible().len() as u64)
+        !is_forced() && self.database(db).signals.take_credit(entry.compressible().len() as u64)
     }
 }
 

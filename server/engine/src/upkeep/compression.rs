@@ -109,6 +109,7 @@ impl Engine {
     /// Turning compression off leaves compressed values as they are.
     pub fn set_compression(&self, is_on: bool) {
         let compression = &self.hash().compression;
+        let is_on = is_on || crate::store::codec::is_forced();
         if compression.is_on() == is_on {
             return;
         }

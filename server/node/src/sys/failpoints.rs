@@ -54,6 +54,14 @@ pub(crate) fn always_parallel() -> bool {
 #[doc(hidden)]
 pub const ALWAYS_MOVE: &str = "NUTHATCH_ALWAYS_MOVE";
 
+/// If `NUTHATCH_ALWAYS_COMPRESS` is set, keeps every compact hash compressed, so that the small ones of other suites are.
+#[cfg(debug_assertions)]
+pub(crate) fn force_compression_if_set() {
+    if std::env::var_os("NUTHATCH_ALWAYS_COMPRESS").is_some() {
+        nuthatch_engine::internal::force_compression();
+    }
+}
+
 /// Whether the tests' scheduler runs this process, in virtual time.
 #[cfg(debug_assertions)]
 fn is_simulated() -> bool {
