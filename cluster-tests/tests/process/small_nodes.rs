@@ -21,10 +21,14 @@ fn a_database_costs_what_it_holds() {
         move |server: &Server| server.number("used_memory").saturating_sub(before)
     };
     in_each(&server, 65_536, "GET theme");
+    in_each(&server, 65_536, "MGET theme language");
     assert!(growth(&server) < 1 << 20, "reads take {} bytes", growth(&server));
     in_each(&server, 1000, "SET theme dark EX 1000");
     server.ok("SAVE");
     assert!(growth(&server) < 8 << 20, "one key in each takes {} bytes", growth(&server));
+
+    in_each(&server, 1000, &format!("MSET{}", String::from_iter((0..60).map(|key| format!(" {key} value")))));
+    server.ok("FLUSHALL");
 
     let keys = String::from_iter((0..20_000).map(|key| format!(" {key} value")));
     in_each(&server, 20, &format!("MSET{keys}"));

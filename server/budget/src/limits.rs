@@ -86,6 +86,8 @@ pub enum Share {
     Own,
     /// The resident pages of the program, beyond which they are unmapped.
     Code,
+    /// The slots of later databases that outlast their keys.
+    PermanentSlots,
     /// The growth of all IO threads' caches of free blocks.
     ThreadCaches,
     /// The unsent bytes in one client's socket.
@@ -106,7 +108,7 @@ impl Share {
                 Self::Read => 10,
                 Self::Tracking => 16,
                 Self::Lag => 20,
-                Self::SmallRequests | Self::BesideSlots | Self::Log => 32,
+                Self::SmallRequests | Self::BesideSlots | Self::Log | Self::PermanentSlots => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
                 Self::History => 128,

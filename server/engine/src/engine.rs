@@ -339,6 +339,12 @@ impl Engine {
         self.databases.len()
     }
 
+    /// Limits the memory of the slots that large databases other than the first keep for good, because that is faster.
+    #[doc(hidden)]
+    pub fn limit_permanent_slots(&self, bytes: usize) {
+        self.databases.defaults.limit_permanent(bytes);
+    }
+
     /// How many keys a slot has, as CLUSTER COUNTKEYSINSLOT counts them: those past their deadline too.
     pub fn count_keys_in_slot(&self, db: usize, slot: Slot) -> usize {
         self.report(OnBusy::Wait).count_keys_in_slot(db, slot)
@@ -369,12 +375,14 @@ impl Engine {
         let _step = work::Step::begin("a flush");
         // A flush runs alone, so its effects can be kept together without holding every lock.
         cx.sink().join();
+        let mut tables = Vec::new();
         for db in self.used_databases().filter(|db| databases.contains(db)) {
             let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
-            let tables = self.slots(db).filter_map(remove).map(|removed| removed.table);
-            self.hash.reclaim.tables(tables.filter(|table| table.len() > 0).collect());
+            let removed = self.slots(db).filter_map(remove).map(|removed| removed.table);
+            tables.extend(removed.filter(|table| table.len() > 0));
             self.hash.compression.reset(db);
         }
+        self.hash.reclaim.tables(tables);
         cx.sink().part();
         self.tell_observer(|observer| observer.all_changed());
         for slot in self.occupied(0, 0).take_while(|_| databases.contains(&0)) {

@@ -13,6 +13,7 @@ pub(crate) mod watch;
 use nuthatch_proto::internal::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
+use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
 use crate::command::allocation::announce;
@@ -39,7 +40,13 @@ pub fn execute(
 ) -> Result<(), Refused> {
     let first = Place { db, slot };
     let mut slots = match command::places(command, args, first, engine) {
-        None if db > 0 && engine.read_absent(cx, first, command, args, reply) => return Ok(()),
+        None if db > 0 && engine.read_absent(cx, &[first], command, args, reply) => return Ok(()),
+        Some(places)
+            if engine.databases.existing(db).is_none()
+                && engine.read_absent(cx, &places, command, args, reply) =>
+        {
+            return Ok(());
+        }
         None => {
             let Some(guard) = engine.slot(first).lock_or(cx.on_busy) else {
                 return Err(cx.refuse(Conflict(Cause::Slot(first))));
@@ -69,23 +76,27 @@ pub fn execute(
 }
 
 impl Engine {
-    /// Answers a read of a slot that does not exist, without allocating that. Returns whether it has.
+    /// Answers a read of slots that do not exist, without allocating them. Returns whether it has.
     #[inline(never)]
     fn read_absent(
         &self,
         cx: &mut Context<'_>,
-        place: Place,
+        places: &[Place],
         command: DataCommand,
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        let is_read = command.spec().flags.contains(Flags::READONLY);
-        let Some(empty) = is_read.then(|| self.databases.stand_in(place)).flatten() else { return false };
-        let guard = SlotRef::fixed(&empty).lock();
-        if guard.gate == Gate::Shut {
+        let Some(first) = places.first().filter(|_| command.spec().flags.contains(Flags::READONLY)) else {
+            return false;
+        };
+        let empty = places.iter().map(|&place| self.databases.stand_in(place));
+        let Some(empty) = empty.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
+        let guards = places.iter().zip(&empty).map(|(&place, slot)| (place, SlotRef::fixed(slot).lock()));
+        let guards = SmallVec::<[_; 4]>::from_iter(guards);
+        if guards.iter().any(|(_, guard)| guard.gate == Gate::Shut) {
             return false;
         }
-        let mut slots = LockedSlots::one(self, place.db, place.slot, guard);
+        let mut slots = LockedSlots::many(self, first.db, guards);
         together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
         slots.note_reads(cx);
         true

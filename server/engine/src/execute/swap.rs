@@ -13,6 +13,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
+use crate::command::allocation::announce;
 use crate::command::{Handled, parse_integer};
 use crate::engine::locked::{Guard, LockedSlots};
 use crate::engine::{Engine, EngineOptions};
@@ -20,7 +21,7 @@ use crate::execute::work_off;
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::slot::{Hashed, Place, SlotData};
+use crate::store::slot::{Hashed, Place, SlotCell, SlotData};
 
 /// Exchanges two databases.
 pub(super) fn swapdb(
@@ -37,6 +38,10 @@ pub(super) fn swapdb(
     let other = index(args.at(2), CommandError::Other("ERR invalid second DB index"))?;
     let there = |db| usize::try_from(db).ok().filter(|&db| db < engine.usable_databases());
     let (one, other) = there(one).zip(there(other)).ok_or(CommandError::DbIndex)?;
+    // Each slot with keys is allocated in both databases, and locked.
+    let slots = engine.occupied_in([one, other]).len();
+    let bytes = slots * (size_of::<SlotCell>() + 2 * size_of::<(Place, Guard<'_>)>());
+    announce(cx, bytes, || bytes)?;
     engine.swap(cx, one, other);
     reply.ok();
     Ok(())
@@ -122,7 +127,8 @@ impl Engine {
         let mut slots = self.occupied_in(databases);
         loop {
             let places = databases.iter().flat_map(|&db| slots.iter().map(move |&slot| Place { db, slot }));
-            let locked: SmallVec<[_; 4]> = places.map(|place| (place, self.slot(place).lock())).collect();
+            let mut locked = SmallVec::<[_; 4]>::with_capacity(2 * slots.len());
+            locked.extend(places.map(|place| (place, self.slot(place).lock())));
             // A writer may have begun another slot, and locking has allocated whole groups of them.
             let known = slots.len();
             slots.extend(self.occupied_in(databases));

@@ -327,6 +327,7 @@ impl Reclaimer {
     /// Measures what can be evicted and what else the container holds, and if `with_limit` also its limit.
     fn follow_limits(&mut self, engine: &Engine, with_limit: bool) {
         let limits = BUDGET.limits();
+        engine.limit_permanent_slots(Share::PermanentSlots.of(limits.lowest()) as usize);
         let is_shared = limits.process.max(limits.container) != UNLIMITED;
         if !with_limit && (!is_shared || self.cgroup_read.elapsed() < BUSY_POLL / 2) {
             return;

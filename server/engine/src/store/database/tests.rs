@@ -47,17 +47,20 @@ fn a_slot_that_does_not_exist_has_the_gate_and_the_mark_of_the_others() {
 }
 
 #[test]
-fn a_database_with_many_keys_keeps_its_slots() {
+fn a_database_with_many_keys_keeps_its_slots_within_a_limit() {
     let mut bench = Bench::new();
-    bench.db = 1;
-    let keys =
-        (0..).map(|number| format!("k{number}")).filter(|key| Slot::of_key(key.as_bytes()).index() < 256);
-    for key in keys.take(256 * 16) {
-        bench.check(&format!("SET {key} 1"), "+OK");
+    bench.engine.limit_permanent_slots(1);
+    for db in [1, 2] {
+        bench.db = db;
+        let keys =
+            (0..).map(|number| format!("k{number}")).filter(|key| Slot::of_key(key.as_bytes()).index() < 256);
+        for key in keys.take(256 * 16) {
+            bench.check(&format!("SET {key} 1"), "+OK");
+        }
     }
     assert!(bench.engine.databases.permanent_slot(Place { db: 1, slot: Slot::new(0).unwrap() }).is_some());
-    bench.check("FLUSHDB", "+OK");
-    assert_eq!(allocated(&bench, 1), 256);
+    bench.check("FLUSHALL", "+OK");
+    assert_eq!((allocated(&bench, 1), allocated(&bench, 2)), (256, 0));
 }
 
 #[test]

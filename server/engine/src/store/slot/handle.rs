@@ -4,14 +4,14 @@
 //! its own, and takes them from the [`Defaults`] each time it is locked. Whoever changes those then visits the slots that exist.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize, fence};
 use std::time::Duration;
 
 use nuthatch_proto::slot::Slot;
 use parking_lot::MutexGuard;
 
-use super::sparse::{Pin, Pinned, SparseSlots};
+use super::sparse::{PERMANENT_MAX, Pin, Pinned, SparseSlots};
 use super::{Gate, SlotCell, SlotData};
 use crate::store::mark::{Backoff, Holder, OnBusy};
 use crate::store::meter::Hooks;
@@ -34,7 +34,9 @@ pub(crate) struct Defaults {
     /// The script that has reserved all slots.
     holder: AtomicU32,
     counts_memory: AtomicBool,
-    permanent_ranges: AtomicUsize,
+    /// The bytes that permanent ranges take, and may take.
+    permanent: AtomicUsize,
+    permanent_max: AtomicUsize,
 }
 
 impl Default for Defaults {
@@ -43,7 +45,8 @@ impl Default for Defaults {
             gates: Slot::all().map(|_| AtomicU8::new(GateState::Open as u8)).collect(),
             holder: AtomicU32::new(Holder::NONE.0),
             counts_memory: AtomicBool::new(false),
-            permanent_ranges: AtomicUsize::new(0),
+            permanent: AtomicUsize::new(0),
+            permanent_max: AtomicUsize::new(PERMANENT_MAX),
         }
     }
 }
@@ -62,6 +65,10 @@ impl Defaults {
     pub(crate) fn set_holder(&self, holder: Holder) {
         self.holder.store(holder.0, SeqCst);
         fence(SeqCst);
+    }
+
+    pub(crate) fn limit_permanent(&self, bytes: usize) {
+        self.permanent_max.store(bytes.min(PERMANENT_MAX), Relaxed);
     }
 
     pub(crate) fn set_counts_memory(&self, counts: bool) {
@@ -181,7 +188,7 @@ impl<'e> SlotRef<'e> {
             source.apply(&mut data);
             data.mark.take(Holder(source.defaults.holder.load(SeqCst)));
         } else if let Some(pin) = self.pin.as_ref().filter(|_| data.len() >= PERMANENT_FROM) {
-            pin.keep_range(&source.defaults.permanent_ranges);
+            pin.keep_range(&source.defaults.permanent, source.defaults.permanent_max.load(Relaxed));
         }
         data
     }

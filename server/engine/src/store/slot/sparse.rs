@@ -19,8 +19,9 @@ const GROUPS: usize = u64::BITS as usize;
 const RANGE_LEN: usize = GROUP_LEN * GROUPS;
 const RANGES: usize = SLOT_COUNT as usize / RANGE_LEN;
 
-/// An engine has at most so many permanent ranges, which take 1 MiB for each database's worth.
-pub(super) const PERMANENT_MAX: usize = 15 * RANGES;
+/// What a permanent range takes, and what all of an engine's may take at most.
+const RANGE_BYTES: usize = RANGE_LEN * size_of::<SlotCell>() + size_of::<Groups>();
+pub(super) const PERMANENT_MAX: usize = 15 * RANGES * RANGE_BYTES;
 
 type Groups = [OnceLock<Box<[SlotCell; GROUP_LEN]>>; GROUPS];
 
@@ -131,14 +132,14 @@ impl Pin<'_> {
         self.range.vacant.fetch_or(1 << self.group, SeqCst);
     }
 
-    /// Makes the range permanent if all its groups exist, and fewer than [`PERMANENT_MAX`] are.
+    /// Makes the range permanent if all its groups exist, and permanent ranges have `taken` less than `most` bytes.
     #[inline]
-    pub(super) fn keep_range(&self, permanent: &AtomicUsize) {
+    pub(super) fn keep_range(&self, taken: &AtomicUsize, most: usize) {
         if self.range.present.load(Relaxed) == u64::MAX
-            && permanent.load(Relaxed) < PERMANENT_MAX
+            && taken.load(Relaxed) < most
             && !self.range.is_permanent.swap(true, Release)
         {
-            permanent.fetch_add(1, Relaxed);
+            taken.fetch_add(RANGE_BYTES, Relaxed);
         }
     }
 }
