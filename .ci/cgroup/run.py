@@ -81,13 +81,15 @@ def dev_grows(guest: Guest) -> None:
 
 
 def small(guest: Guest, mib: int = 32) -> None:
-    """A cache in a container of 32 MiB is turned over, saved and asked for its statistics."""
+    """A cache in a container of 32 MiB is turned over, runs a script and saves."""
     guest.run(f"new_container {mib}M")
     guest.run(f"inside nuthatch server {CACHE} >log 2>&1 & retry redis-cli -e ping && fill 6379 a 600")
     guest.run("redis-benchmark --csv -r 100000000 -n 40000 -P 16 -c 4 -d 1000 -t set && redis-cli -e eval 'return 1' 0")
-    guest.run("redis-cli -e save")
     assert info(guest, 6379, "evicted_keys") > 0, "the cache is not full"
-    print(f"{info(guest, 6379, 'mem_data') >> 20} MiB of data in {mib} MiB")
+    held = info(guest, 6379, "mem_data") >> 20
+    print(f"{held} MiB of data in {mib} MiB")
+    assert held >= mib - 20, "the fixed costs have grown"
+    guest.run("redis-cli -e save")
 
 
 def smallest(guest: Guest) -> None:

@@ -29,7 +29,7 @@ fn write(server: &Server, prefix: &str, keys: u64) {
 
 /// Fills the cache, and returns its limit.
 fn fill(server: &Server, prefix: &str) -> u64 {
-    let limit = server.peak_resident() + MEMORY;
+    let limit = server.resident() + MEMORY;
     server.ok(&format!("CONFIG SET memory-limit {limit}"));
     write(server, prefix, MEMORY / 4000);
     assert!(server.number("evicted_keys") > 0);

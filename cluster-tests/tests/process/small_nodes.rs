@@ -36,17 +36,24 @@ fn a_database_costs_what_it_holds() {
     eventually("the slots go with their keys", || growth(&server) < 6 << 20);
 }
 
+/// A simulated process counts 12 MiB of code, about twice what a real one has.
 #[test]
 fn a_small_node_holds_data_within_its_limit() {
     simulate!();
-    for (limit, keys) in [(24_u64, 4_000), (32, 11_000)] {
+    for (limit, keys) in [(24_u64, 3_500), (32, 10_000)] {
         let options = ["--memory-limit", &format!("{limit}mb"), "--maxmemory-policy", "allkeys-lru"];
         let server = Server::standalone(SERVER, &options);
         assert!(server.log().contains(&format!("Memory limit bytes={} source=memory-limit", limit << 20)));
         fill(&server, "old:");
         store(&server, "new:", 0..50_000, 1000);
-        let held: usize = server.run("DBSIZE").parse().unwrap();
-        assert!(held >= keys, "{held} keys in {limit} MiB: {}", server.run("INFO memory"));
+        let held = || server.run("DBSIZE").parse::<usize>().unwrap();
+        let before = held();
+        assert!(before >= keys, "{before} keys in {limit} MiB: {}", server.run("INFO memory"));
+        server.ok("SAVE");
+        assert!(held() + 2500 >= before, "a save leaves {} of {before} keys", held());
+        for _ in 0..2 {
+            server.ok("SWAPDB 0 1");
+        }
         assert!(server.peak_resident() <= limit << 20, "{} bytes in {limit} MiB", server.peak_resident());
     }
 }

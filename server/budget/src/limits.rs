@@ -175,6 +175,11 @@ impl Limits {
         if is_needed { Share::Clients.of(self.process).saturating_sub(lent) } else { 0 }
     }
 
+    /// The size of a buffer that has so many bytes in a large node. It shrinks with `memory-limit` in a small one.
+    pub fn buffer(self, bytes: usize) -> usize {
+        scaled(bytes as u64, self.process, 0) as usize
+    }
+
     pub fn allowed_holes(self) -> u64 {
         Share::Step.of(self.lowest()).max(scaled(HOLES_MIN, self.lowest(), MIB / 2))
     }

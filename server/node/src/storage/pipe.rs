@@ -12,11 +12,11 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::sys::headroom;
-use crate::sys::memory::Exempt;
+use crate::sys::memory::{BUDGET, Exempt};
 
 const PIECE_MAX: usize = 256 * 1024;
 
-/// The copier waits while more bytes than this are queued.
+/// The copier waits while more bytes than this are queued, or fewer in a small node.
 const QUEUED_MAX: usize = 2 << 20;
 
 /// How often a waiting copier checks whether to abort.
@@ -85,7 +85,7 @@ impl Gauge {
         loop {
             check()?;
             let mut queued = self.queued.lock();
-            if *queued <= QUEUED_MAX || is_hurried.load(Ordering::Relaxed) {
+            if *queued <= BUDGET.limits().buffer(QUEUED_MAX) || is_hurried.load(Ordering::Relaxed) {
                 return Ok(());
             }
             self.fell.wait_for(&mut queued, ABORT_CHECK);

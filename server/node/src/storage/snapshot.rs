@@ -36,7 +36,7 @@ use crate::sys::memory::BUDGET;
 use crate::sys::workers::yield_to_requests;
 use crate::sys::{clock, headroom};
 
-/// About what a snapshot's thread, buffers and pipe take.
+/// About what a snapshot's thread, buffers and pipe take in a large node.
 const WORKING_MEMORY: usize = 8 << 20;
 
 /// How often, and for how long, a cache asks for that memory.
@@ -234,7 +234,7 @@ impl Snapshots {
         let workers = copier::workers();
         // After the other threads have stopped, none would evict.
         if !self.has_stopped.load(Ordering::Relaxed) {
-            wait_for_memory(WORKING_MEMORY.max(copier::working_memory(workers)));
+            wait_for_memory(BUDGET.limits().buffer(WORKING_MEMORY).max(copier::working_memory(workers)));
         }
         let mut begun = None;
         let mut databases = Vec::new();
