@@ -54,6 +54,9 @@ fn a_small_node_holds_data_within_its_limit() {
         for _ in 0..2 {
             server.ok("SWAPDB 0 1");
         }
+        store(&server, "new:", 0..20_000, 1000);
+        server.run_all(&["MULTI", "SWAPDB 0 1", "EXEC"]);
+        assert_eq!(held(), 0);
         assert!(server.peak_resident() <= limit << 20, "{} bytes in {limit} MiB", server.peak_resident());
     }
 }

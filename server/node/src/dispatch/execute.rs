@@ -222,11 +222,11 @@ fn on_databases(
         cx.keep_expired = keep_expired;
         cx.set_on_busy(on_busy);
         run_on_databases(thread, &mut cx, db, command, args, reply);
-        cx.take_conflict()
+        (cx.take_conflict(), cx.take_shortage())
     };
     if !is_atomic {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
-        if let Some(conflict) = run(side, env.on_busy, reply) {
+        if let (Some(conflict), _) = run(side, env.on_busy, reply) {
             reply.rewind(begin);
             return session.retry(conflict);
         }
@@ -246,8 +246,9 @@ fn on_databases(
         if thread.node.pause.has_it_miss_slots(now) {
             return session.retry(Condition::Unpaused);
         }
-        run(side, OnBusy::Wait, reply);
-        Flow::Done
+        let begin = reply.mark();
+        let (_, lacks_memory) = run(side, OnBusy::Wait, reply);
+        if lacks_memory { retry_for_memory(session, begin, reply) } else { Flow::Done }
     };
     let flow = match spec.flags.contains(Flags::WRITE) {
         true => engine.alone(&thread.seat, at_one_moment),
