@@ -339,6 +339,13 @@ impl Engine {
         self.databases.len()
     }
 
+    /// The databases that statistics list: the usual 16, and all up to the last that was ever used.
+    #[doc(hidden)]
+    pub fn listed_databases(&self) -> Range<usize> {
+        let used = self.used_databases().last().map_or(0, |db| db + 1);
+        0..used.max(16).min(self.databases())
+    }
+
     /// Limits the memory of the slots that large databases other than the first keep for good, because that is faster.
     #[doc(hidden)]
     pub fn limit_permanent_slots(&self, bytes: usize) {

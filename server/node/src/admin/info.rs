@@ -130,7 +130,7 @@ impl<'a> Source<'a> {
     fn databases(&self) -> &[DatabaseStats] {
         let engine = &self.node.engine;
         self.databases.get_or_init(|| {
-            (0..engine.databases()).map(|db| self.report.database_stats(db, self.node.time())).collect()
+            engine.listed_databases().map(|db| self.report.database_stats(db, self.node.time())).collect()
         })
     }
 

@@ -58,7 +58,7 @@ pub(super) fn stats(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let resident = memory::resident();
     let engine = &call.node.engine;
     let databases: Vec<_> =
-        (0..engine.databases()).map(|db| call.report.database_stats(db, call.node.time())).collect();
+        engine.listed_databases().map(|db| call.report.database_stats(db, call.node.time())).collect();
     let overhead = Overhead::of(call.node, &databases);
     let (dataset, dataset_share) = overhead.dataset(used);
     let databases: Vec<_> = databases.into_iter().enumerate().filter(|(_, stats)| stats.keys > 0).collect();
