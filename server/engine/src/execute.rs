@@ -42,7 +42,8 @@ pub fn execute(
     let mut slots = match command::places(command, args, first, engine) {
         None if db > 0 && engine.read_absent(cx, &[first], command, args, reply) => return Ok(()),
         Some(places)
-            if engine.databases.existing(db).is_none()
+            if db > 0
+                && engine.databases.existing(db).is_none()
                 && engine.read_absent(cx, &places, command, args, reply) =>
         {
             return Ok(());

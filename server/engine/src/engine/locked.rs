@@ -52,7 +52,7 @@ enum Held<'a> {
 
 impl Held<'_> {
     /// The slot of a key in some database, which must be among those locked.
-    #[inline]
+    #[inline(always)]
     fn at(&mut self, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
         match self {
             Self::One(slot, guard) => {

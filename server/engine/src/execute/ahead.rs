@@ -9,12 +9,12 @@
 //! Neighbours: `store/prefetch.rs` has the instruction, `node/dispatch.rs` the window.
 
 use nuthatch_proto::slot::Slot;
+use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
 use crate::base::prefetch;
 use crate::command::parse_float;
 use crate::engine::Engine;
-use crate::engine::locked::Guard;
 use crate::store::slot::{self, SlotData};
 use crate::store::table::Place;
 use crate::value::{Collection as _, Landing, Object, PartHash, SortedSet};
@@ -137,7 +137,7 @@ impl Engine {
     #[inline]
     pub(crate) fn prefetch_slot(&self, place: slot::Place) {
         if let Some(slot) = self.databases.permanent_slot(place) {
-            prefetch::line(slot.address());
+            prefetch::line(slot);
         }
     }
 
@@ -240,7 +240,7 @@ impl Engine {
         searches: &mut [Search<'a>],
         mut hint: impl FnMut(&Object, &mut Search<'a>),
     ) {
-        let mut held: Option<(Guard<'_>, Place)> = None;
+        let mut held: Option<(MutexGuard<'_, SlotData>, Place)> = None;
         for search in searches {
             if !search.goes_on {
                 // Given back before the next is taken: it may be of the same slot.
@@ -260,8 +260,8 @@ impl Engine {
     }
 
     /// The slot's data if nobody holds it.
-    #[inline]
-    fn peek(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
-        self.databases.permanent_slot(slot::Place { db, slot })?.try_lock()
+    #[inline(always)]
+    fn peek(&self, db: usize, slot: Slot) -> Option<MutexGuard<'_, SlotData>> {
+        self.databases.permanent_slot(slot::Place { db, slot })?.peek()
     }
 }

@@ -116,12 +116,14 @@ impl Databases {
     }
 
     /// A slot to prefetch from. There is none in a database that is too small to gain by that.
-    #[inline]
-    pub(crate) fn permanent_slot(&self, Place { db, slot }: Place) -> Option<SlotRef<'_>> {
-        if db == 0 {
-            return Some(SlotRef::fixed(&self.first[slot.index()]));
-        }
-        SlotRef::permanent(&self.existing(db)?.slots, slot)
+    #[inline(always)]
+    pub(crate) fn permanent_slot(&self, Place { db, slot }: Place) -> Option<&SlotCell> {
+        if db == 0 { self.first.get(slot.index()) } else { self.permanent_sparse_slot(db, slot) }
+    }
+
+    #[inline(never)]
+    fn permanent_sparse_slot(&self, db: usize, slot: Slot) -> Option<&SlotCell> {
+        self.existing(db)?.slots.permanent(slot)
     }
 
     /// An empty slot for a read, if the real one does not exist.

@@ -82,6 +82,7 @@ impl Wheels {
     }
 
     /// Has somebody look for the key of that hash when the deadline has passed.
+    #[inline]
     pub(crate) fn push(&self, now: Timestamp, slot: Slot, hash: u64, deadline: Timestamp) {
         let [_, within] = slot.number().to_be_bytes();
         self.hints(slot).lock().push(now, hint(within, hash), deadline);
@@ -179,6 +180,7 @@ impl Hints {
         self.is_incomplete || self.old.is_some()
     }
 
+    #[inline]
     fn push(&mut self, now: Timestamp, hint: Hint, deadline: Timestamp) {
         self.wheel.get_or_insert_with(|| Box::new(Wheel::new(now))).push(hint, deadline);
     }

@@ -168,6 +168,7 @@ impl<'a> CompressedHash<'a> {
         StringRef { stored: self.frame, encoding: Some(self.encoding) }
     }
 
+    #[inline(never)]
     pub(crate) fn decode(self) -> Object {
         Object::Hash(Hash::from_packed(&self.packed().bytes(), self.len()))
     }
@@ -175,6 +176,7 @@ impl<'a> CompressedHash<'a> {
 
 impl<'a> ValueRef<'a> {
     /// The same value, but a compressed hash is decoded into `scratch` and lent from there.
+    #[inline(always)]
     pub(crate) fn decoded<'s>(self, scratch: &'s mut Option<Object>) -> Decoded<'s>
     where
         'a: 's,

@@ -38,6 +38,12 @@ impl SlotCell {
         self.mutex().lock()
     }
 
+    /// For prefetching. None if it is locked or reserved.
+    #[inline(always)]
+    pub(crate) fn peek(&self) -> Option<MutexGuard<'_, SlotData>> {
+        self.mutex().try_lock().filter(|data| data.mark.is_free())
+    }
+
     pub(super) fn is_vacant(&mut self) -> bool {
         self.data.get_mut().is_vacant()
     }

@@ -156,12 +156,6 @@ impl<'e> SlotRef<'e> {
         Self { cell, pin: None, source: None }
     }
 
-    /// A sparse slot, only to be looked at, if that needs no pin.
-    #[inline]
-    pub(crate) fn permanent(slots: &'e SparseSlots, slot: Slot) -> Option<Self> {
-        slots.permanent(slot).map(Self::fixed)
-    }
-
     pub(crate) fn existing(slots: &'e SparseSlots, source: Source<'e>) -> Option<Self> {
         slots.existing(source.slot).map(|pinned| Self::sparse(pinned, source))
     }
@@ -181,16 +175,22 @@ impl<'e> SlotRef<'e> {
         self.cell
     }
 
-    #[inline]
+    #[inline(always)]
     fn prepare(&self, mut data: MutexGuard<'e, SlotData>) -> MutexGuard<'e, SlotData> {
-        let Some(source) = self.source else { return data };
+        if let Some(source) = &self.source {
+            self.prepare_sparse(source, &mut data);
+        }
+        data
+    }
+
+    #[inline(never)]
+    fn prepare_sparse(&self, source: &Source<'_>, data: &mut SlotData) {
         if data.len() == 0 && data.mark.is_free() {
-            source.apply(&mut data);
+            source.apply(data);
             data.mark.take(Holder(source.defaults.holder.load(SeqCst)));
         } else if let Some(pin) = self.pin.as_ref().filter(|_| data.len() >= PERMANENT_FROM) {
             pin.keep_range(&source.defaults.permanent, source.defaults.permanent_max.load(Relaxed));
         }
-        data
     }
 
     /// Gives the pin to the guard, if `lock` has got one.

@@ -81,7 +81,7 @@ impl SparseSlots {
 
     /// A slot that is never freed.
     #[inline]
-    pub(super) fn permanent(&self, slot: Slot) -> Option<&SlotCell> {
+    pub(crate) fn permanent(&self, slot: Slot) -> Option<&SlotCell> {
         let range = self.range(slot)?;
         if !range.is_permanent.load(Acquire) {
             return None;
@@ -145,6 +145,7 @@ impl Pin<'_> {
 }
 
 impl Drop for Pin<'_> {
+    #[inline(never)]
     fn drop(&mut self) {
         // SAFETY: the pin owns a read lock.
         unsafe { self.range.groups.force_unlock_read() };

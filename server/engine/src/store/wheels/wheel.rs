@@ -96,8 +96,14 @@ struct Level {
 }
 
 impl Level {
+    /// Out of line, because the array would make the caller's stack frame large.
+    #[cold]
+    fn no_positions() -> Box<[Option<Box<Chunk>>; POSITIONS]> {
+        Box::new([const { None }; POSITIONS])
+    }
+
     fn push(&mut self, position: usize, hint: Packed) {
-        let head = &mut self.positions.get_or_insert_with(|| Box::new([const { None }; POSITIONS]))[position];
+        let head = &mut self.positions.get_or_insert_with(Self::no_positions)[position];
         match head {
             Some(chunk) if chunk.len < CHUNK => {
                 chunk.hints[chunk.len] = hint;
@@ -165,6 +171,7 @@ impl Wheel {
     }
 
     /// Adds a hint that comes due at the deadline, or up to a tick later.
+    #[inline]
     pub(crate) fn push(&mut self, hint: Hint, deadline: Timestamp) {
         let due = deadline.0.saturating_sub(self.start.0).div_ceil(TICK).max(self.tick);
         if (due ^ self.tick) < HORIZON {

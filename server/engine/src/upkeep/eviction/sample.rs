@@ -242,9 +242,7 @@ impl Engine {
             draws.push(Draw { place, dice: rng.next_u64(), is_independent });
         }
         let unlocked = || {
-            draws
-                .iter()
-                .filter_map(|draw| Some((draw, self.databases.permanent_slot(draw.place)?.try_lock()?)))
+            draws.iter().filter_map(|draw| Some((draw, self.databases.permanent_slot(draw.place)?.peek()?)))
         };
         if !is_independent {
             unlocked().for_each(|(draw, slot)| slot.prefetch_bucket(draw.dice));
