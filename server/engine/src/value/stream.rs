@@ -51,7 +51,8 @@ pub struct Tally {
 pub struct Stream {
     entries: Entries,
     tally: Tally,
-    groups: BTreeMap<Box<[u8]>, Group>,
+    /// Boxed, because a node of the tree has places for eleven, and most streams have one.
+    groups: BTreeMap<Box<[u8]>, Box<Group>>,
     producers: Option<Box<producers::Index>>,
 }
 
@@ -69,7 +70,7 @@ impl Stream {
     }
 
     pub(crate) fn group(&self, name: &[u8]) -> Option<&Group> {
-        self.groups.get(name)
+        self.groups.get(name).map(Box::as_ref)
     }
 
     /// The groups in the order of their names.
@@ -79,7 +80,7 @@ impl Stream {
 
     /// The same with the hidden group of [`producers`].
     pub(crate) fn stored_groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
-        self.groups.iter().map(|(name, group)| (&**name, group))
+        self.groups.iter().map(|(name, group)| (&**name, &**group))
     }
 
     /// [`StreamChange::Add`] without copying.
@@ -117,7 +118,7 @@ impl Stream {
             }
             C::GroupCreate { group, .. } if self.groups.contains_key(group) => false,
             C::GroupCreate { group, cursor } => {
-                movable(|| self.groups.insert(group.into(), Group::new(cursor))).is_none()
+                movable(|| self.groups.insert(group.into(), Box::new(Group::new(cursor)))).is_none()
             }
             C::GroupDestroy { group } => {
                 self.producers.take_if(|_| group == producers::GROUP);
@@ -150,7 +151,7 @@ impl Stream {
     }
 
     fn in_group(&mut self, name: &[u8], change: impl FnOnce(&mut Group) -> bool) -> bool {
-        self.groups.get_mut(name).is_some_and(change)
+        self.groups.get_mut(name).is_some_and(|group| change(group))
     }
 
     /// The changes that build it from nothing, in the order of their positions, but for those up to one.
@@ -171,7 +172,7 @@ impl Stream {
 
     /// How many changes build it.
     pub(crate) fn parts(&self) -> usize {
-        self.entries.len() + 1 + self.groups.values().map(Group::parts).sum::<usize>()
+        self.entries.len() + 1 + self.groups.values().map(|group| group.parts()).sum::<usize>()
     }
 
     /// Whether an entry was deleted at that ID or later, and entries are left.
@@ -224,7 +225,7 @@ impl Stream {
 
     /// About how many allocations dropping it frees.
     pub(super) fn free_effort(&self) -> usize {
-        self.entries.nodes() + self.groups.values().map(Group::parts).sum::<usize>()
+        self.entries.nodes() + self.groups.values().map(|group| group.parts()).sum::<usize>()
     }
 
     /// Only its entries move. The B-trees of its groups do not show their nodes.

@@ -117,11 +117,13 @@ pub(crate) struct Group {
 const MOVED_PARTS_MAX: usize = 4096;
 
 /// Offers a stream's groups as one block. A B-tree cannot move a node, so all of them are copied if any must move.
-pub(super) fn defrag(groups: &mut BTreeMap<Box<[u8]>, Group>, pass: &mut Pass) {
+pub(super) fn defrag(groups: &mut BTreeMap<Box<[u8]>, Box<Group>>, pass: &mut Pass) {
     if !pass.wants_block() {
         return pass.no_block();
     }
-    let parts = groups.iter().flat_map(|(name, group)| group.addresses().chain([name.as_ptr()]));
+    let parts = groups
+        .iter()
+        .flat_map(|(name, group)| group.addresses().chain([name.as_ptr(), std::ptr::from_ref(group).cast()]));
     let mut misplaced = None;
     let mut count = 0;
     for address in parts.take(MOVED_PARTS_MAX) {
