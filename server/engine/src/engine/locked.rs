@@ -319,7 +319,7 @@ impl<'a> LockedSlots<'a> {
         self.engine.usable_databases()
     }
 
-    #[inline]
+    #[inline(always)]
     fn at(&mut self, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
         self.held.at(db, key)
     }

@@ -57,6 +57,17 @@ pub(crate) enum Phase {
     Finished = 2,
 }
 
+/// What becomes of a value after a change.
+#[derive(Clone, Copy)]
+enum Edit {
+    /// There is no memory for its plain form.
+    Recompress(Streak),
+    /// It had that length, of which so much was counted as hot.
+    StayPlain { len: usize, hot_len: usize },
+    /// The option is off.
+    Off,
+}
+
 /// What commands and the background work tell each other.
 #[derive(Default)]
 pub(crate) struct Signals {
@@ -248,33 +259,46 @@ impl Compression {
         entry: &mut Entry,
         change: impl FnOnce(&mut Entry) -> R,
     ) -> R {
-        let mut streak = None;
-        let mut before = None;
-        if self.is_on() || entry.encoding().is_some() {
-            (streak, before) = self.begin_change(db, now, entry);
-        }
+        let edit = self.concerns(entry).then(|| self.begin_change(db, now, entry));
         let result = change(entry);
-        if let Some(streak) = streak.or_else(|| self.end_edit(db, entry, before?)) {
-            self.store(db, entry, streak);
+        if let Some(edit) = edit {
+            self.end_change(db, entry, edit);
         }
         result
     }
 
-    /// Returns the streak of a value that must be compressed again, or else its [lengths](Self::end_edit).
+    /// Whether a value is compressed, or may be after a change.
+    #[inline]
+    pub(crate) fn concerns(&self, entry: &Entry) -> bool {
+        self.is_on() || entry.encoding().is_some()
+    }
+
     #[inline(never)]
-    fn begin_change(
-        &self,
-        db: usize,
-        now: Timestamp,
-        entry: &mut Entry,
-    ) -> (Option<Streak>, Option<(usize, usize)>) {
+    fn begin_change(&self, db: usize, now: Timestamp, entry: &mut Entry) -> Edit {
         if entry.encoding().is_some() {
             self.read(db, now, entry);
         }
-        let streak = self.must_recompress(db, entry);
-        let before = self.is_on().then(|| (entry.compressible().len(), hot_len(entry)));
+        let edit = match self.must_recompress(db, entry) {
+            Some(streak) => Edit::Recompress(streak),
+            None if self.is_on() => {
+                Edit::StayPlain { len: entry.compressible().len(), hot_len: hot_len(entry) }
+            }
+            None => Edit::Off,
+        };
         entry.decompress();
-        (streak, before)
+        edit
+    }
+
+    #[inline(never)]
+    fn end_change(&self, db: usize, entry: &mut Entry, edit: Edit) {
+        let streak = match edit {
+            Edit::Recompress(streak) => Some(streak),
+            Edit::StayPlain { len, hot_len } => self.end_edit(db, entry, (len, hot_len)),
+            Edit::Off => None,
+        };
+        if let Some(streak) = streak {
+            self.store(db, entry, streak);
+        }
     }
 
     /// Keeps an edited value plain, unless it has outgrown its memory. It had that length, of which so much was counted as hot.

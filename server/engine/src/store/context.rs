@@ -55,7 +55,7 @@ pub struct Context<'a> {
     /// What the running command changed, while somebody attends to it.
     pub(crate) touched: Touched,
     /// The fields of the next hash event, while a channel for fields is on.
-    pub(crate) changed_fields: RefCell<Vec<Box<[u8]>>>,
+    pub(crate) changed_fields: RefCell<Option<Vec<Box<[u8]>>>>,
     /// Where `touched` goes until all commands of a transaction are done, instead of being worked off.
     pub(crate) held_back: Option<&'a HeldBack>,
     /// Whose reserved slots the commands may use.
@@ -157,13 +157,13 @@ impl<'a> Context<'a> {
     #[inline]
     pub(crate) fn note_field(&self, field: &[u8]) {
         if self.wants(FIELD_CHANNELS) && self.wants(Classes::HASH) {
-            self.changed_fields.borrow_mut().push(field.into());
+            self.changed_fields.borrow_mut().get_or_insert_default().push(field.into());
         }
     }
 
     /// Announces the fields that were noted, if any.
     pub(crate) fn notify_fields(&self, db: usize, event: &'static str, key: &[u8]) {
-        let fields = self.changed_fields.take();
+        let fields = self.changed_fields.take().unwrap_or_default();
         if !fields.is_empty() {
             self.notices.notify_fields(db, event, key, &fields);
         }

@@ -399,6 +399,7 @@ impl Entry {
     }
 
     /// The object, if the value is one.
+    #[inline(always)]
     pub(crate) fn object_mut(&mut self) -> Option<&mut Object> {
         let shape = self.shape();
         // SAFETY: the form says that an object was written there; it is borrowed from the entry, mutably.

@@ -76,8 +76,7 @@ impl<'a> Meter<'a> {
         if !is_hash::<C>() {
             return self.change(entry, change);
         }
-        let may_be_compressed = self.hasher.compression.is_on() || entry.encoding().is_some();
-        if may_be_compressed && entry.kind() != Some(Kind::Hash) {
+        if self.hasher.compression.concerns(entry) && entry.kind() != Some(Kind::Hash) {
             return None;
         }
         self.change(entry, |entry| self.hasher.compression.change(self.at.db, now, entry, change))

@@ -26,7 +26,8 @@ pub(crate) struct TouchedKey {
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
     noting: Cell<bool>,
-    keys: RefCell<VecDeque<TouchedKey>>,
+    /// `None` is cheaper to drop, which each command does.
+    keys: RefCell<Option<VecDeque<TouchedKey>>>,
 }
 
 impl Touched {
@@ -45,6 +46,7 @@ impl Touched {
     #[cold]
     pub(crate) fn note(&self, place: Place, key: &[u8], serves: bool) {
         let mut keys = self.keys.borrow_mut();
+        let keys = keys.get_or_insert_default();
         match keys.back_mut().filter(|last| last.place == place && *last.key == *key) {
             Some(last) => last.serves |= serves,
             None => keys.push_back(TouchedKey { place, key: key.into(), serves }),
@@ -53,17 +55,17 @@ impl Touched {
 
     /// The first of the keys that were noted and not worked off.
     pub(crate) fn next(&self) -> Option<TouchedKey> {
-        self.keys.borrow_mut().pop_front()
+        self.keys.borrow_mut().as_mut()?.pop_front()
     }
 
     /// Hands the notes over.
     pub(crate) fn append_to(&self, held: &mut VecDeque<TouchedKey>) {
-        held.append(&mut self.keys.borrow_mut());
+        held.extend(self.keys.take().into_iter().flatten());
     }
 
     /// Takes notes over.
     pub(crate) fn take_over(&self, held: &mut VecDeque<TouchedKey>) {
-        self.keys.borrow_mut().append(held);
+        self.keys.borrow_mut().get_or_insert_default().append(held);
     }
 }
 

@@ -194,7 +194,7 @@ impl<'e> SlotRef<'e> {
     }
 
     /// Gives the pin to the guard, if `lock` has got one.
-    #[inline]
+    #[inline(always)]
     fn guard(self, lock: impl FnOnce(&Self) -> Option<MutexGuard<'e, SlotData>>) -> Option<Guard<'e>> {
         lock(&self).map(|data| Guard { data, pin: self.pin })
     }
@@ -216,7 +216,7 @@ impl<'e> SlotRef<'e> {
         self.lock_or(OnBusy::Defer)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn lock_or(self, on_busy: OnBusy) -> Option<Guard<'e>> {
         self.guard(|slot| Some(slot.prepare(slot.cell.lock_or(on_busy)?)))
     }
