@@ -102,7 +102,7 @@ impl Share {
             / match self {
                 Self::Estimate | Self::Buffers | Self::Backlog => 2,
                 Self::Request | Self::Cursors => 3,
-                Self::Own | Self::Code => 4,
+                Self::Own => 4,
                 Self::Queues => 6,
                 Self::Clients | Self::DelayedHistory | Self::Scripts => 8,
                 Self::Read => 10,
@@ -111,7 +111,7 @@ impl Share {
                 Self::SmallRequests | Self::BesideSlots | Self::Log | Self::PermanentSlots => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
-                Self::History => 128,
+                Self::History | Self::Code => 128,
                 Self::Margin => 256,
                 Self::ThreadCaches => 1024,
                 Self::Socket => 16_384,

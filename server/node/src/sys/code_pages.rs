@@ -7,12 +7,18 @@ use std::ffi::c_int;
 use std::ops::Range;
 use std::sync::LazyLock;
 
+use nuthatch_budget::Share;
+
 use super::mappings::{self, Mapping};
+use super::memory::BUDGET;
 use super::os;
 
 /// Each part takes about 200 bytes in the kernel, so there are few enough, and none is smaller than this.
 const PART_MIN: usize = 8 * 1024;
 const PARTS_MAX: usize = 2048;
+
+/// A trim costs about a thousand page faults.
+const TRIM_PERIODS: u64 = 15;
 
 /// The mappings before they were split.
 static CODE: LazyLock<Vec<Range<usize>>> =
@@ -36,6 +42,23 @@ pub(crate) fn limit_fault_around() {
 pub(crate) fn unmap() {
     for code in CODE.iter() {
         advise(code.clone(), libc::MADV_DONTNEED);
+    }
+}
+
+/// Regularly unmaps the code of a small node, so that what has run only once, such as a failover, leaves its memory to keys.
+#[derive(Debug, Default)]
+pub(super) struct Trimmer {
+    periods: u64,
+}
+
+impl Trimmer {
+    /// Call it after a measurement, because the code that is in use returns at once.
+    pub(super) fn trim(&mut self, resident: u64, is_period_over: bool) {
+        self.periods += u64::from(is_period_over);
+        if self.periods >= TRIM_PERIODS && resident > BUDGET.share(Share::Code) as u64 {
+            self.periods = 0;
+            unmap();
+        }
     }
 }
 

@@ -102,13 +102,6 @@ pub(crate) fn log_limit(config: &Config) {
     }
 }
 
-/// Follows a measurement, because the code that is in use returns at once.
-fn unmap_excess_code(report: &Report, is_period_over: bool) {
-    if is_period_over && report.code > BUDGET.share(Share::Code) as u64 {
-        code_pages::unmap();
-    }
-}
-
 /// What other threads tell the work.
 pub(crate) struct Control {
     options: Mutex<Options>,
@@ -176,6 +169,7 @@ pub(super) struct Reclaimer {
     /// The bytes of sparse slabs at the last step, and before the running compaction.
     sparse: u64,
     sparse_before: u64,
+    code: code_pages::Trimmer,
     /// When they last grew. In a full cache they do although the allocated bytes stay the same.
     holes_formed: Option<Instant>,
     /// The free bytes that the running release has yet to return.
@@ -197,6 +191,7 @@ impl Reclaimer {
             idle_periods: 0,
             sparse: 0,
             sparse_before: 0,
+            code: code_pages::Trimmer::default(),
             holes_formed: None,
             unreleased: None,
             rng: Rng::new(1),
@@ -280,7 +275,7 @@ impl Reclaimer {
             is_compressing: compressed.has_worked,
         };
         let next = BUDGET.step(&report, event);
-        unmap_excess_code(&report, is_period_over);
+        self.code.trim(report.code, is_period_over);
         BUDGET.process.stepped.notify_waiters();
         let is_awaited = next == ProcessState::Evicting || BUDGET.has_unmet_demand();
         if is_awaited && BUDGET.is_above_limit(0, 0) {
