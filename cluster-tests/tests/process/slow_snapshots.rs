@@ -45,7 +45,9 @@ fn stall_snapshot(server: &Server) -> TcpStream {
 }
 
 fn has_deferred_write(server: &Server) -> bool {
-    server.run("CLIENT LIST").lines().any(|line| line.contains(" cmd=set ") && !line.contains(" argv-mem=0 "))
+    // A client whose first command waits has no `cmd` yet.
+    let waits = |line: &str| !line.contains(" argv-mem=0 ") && !line.contains(" cmd=client|list ");
+    server.run("CLIENT LIST").lines().any(waits)
 }
 
 #[track_caller]
