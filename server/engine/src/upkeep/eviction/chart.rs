@@ -76,9 +76,10 @@ impl Chart {
         }
     }
 
-    /// Has it drawn anew with the next use.
+    /// Makes the next draw use new counts. It waits for a thread that is counting, since these counts find no keys.
     pub(super) fn discard(&mut self) {
         self.left = 0;
+        self.among = None;
         if let Some(counts) = &self.counts {
             counts.draws.store(0, Relaxed);
         }
