@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use nuthatch_budget::Share;
+use nuthatch_budget::{SHORT_REPLY, Share};
 use nuthatch_config::OutputLimit;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Attachments;
@@ -68,11 +68,12 @@ pub(crate) fn most(limits: &[OutputLimit; 3], class: Class) -> usize {
         0 => BYTES_MAX,
         hard => hard.min(BYTES_MAX),
     };
-    usize::try_from(hard).unwrap_or(usize::MAX).max(CHUNK_LEN)
+    usize::try_from(hard).unwrap_or(usize::MAX).max(SHORT_REPLY)
 }
 
-/// A chunk of the queue is closed when it has this length.
-const CHUNK_LEN: usize = 16 * 1024;
+/// A chunk of the queue is closed when it has this length. It is short, because subscribers that are behind all grow their chunks
+/// for the same message, before its publisher can be made to wait.
+const CHUNK_LEN: usize = 4 * 1024;
 
 /// So much, and the rest of a chunk, is taken at once. What the socket does not take is a copy, so a small node takes less.
 const PIECE_LEN: usize = 256 * 1024;
@@ -303,7 +304,7 @@ mod tests {
     fn each_class_has_its_longest_reply() {
         let limits = limits().0.load_full();
         assert_eq!(most(&limits, Class::Normal) as u64, BYTES_MAX);
-        assert_eq!(most(&limits, Class::Pubsub), CHUNK_LEN);
+        assert_eq!(most(&limits, Class::Pubsub), SHORT_REPLY);
     }
 
     #[test]
