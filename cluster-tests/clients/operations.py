@@ -67,6 +67,8 @@ def reshard():
     for node in [*nodes, added]:
         assert not info(node.port).keys() & {"errorstat_ASK", "errorstat_TRYAGAIN", "errorstat_CLUSTERDOWN"}
     cli(f"del-node {seed} {added.id}")
+    # As in Redis, the deleted node is blank. redis-rs would retry its CLUSTERDOWN for minutes without a new slot map.
+    added.stop()
 
 
 source = Server("redis-server", root, base + 7, ["--save", ""])
