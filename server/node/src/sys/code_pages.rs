@@ -15,7 +15,7 @@ use super::os;
 
 /// Each part takes about 200 bytes in the kernel, so there are few enough, and none is smaller than this.
 const PART_MIN: usize = 8 * 1024;
-const PARTS_MAX: usize = 2048;
+const PARTS_MAX: usize = 4096;
 
 /// A trim costs about a thousand page faults.
 const TRIM_PERIODS: u64 = 15;
