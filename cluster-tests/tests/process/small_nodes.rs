@@ -1,6 +1,6 @@
 //! A node's fixed costs follow its limit, and a database costs what it holds.
 
-use nuthatch_harness::{Server, eventually};
+use nuthatch_harness::{Cluster, Server, Shape, eventually};
 
 use crate::SERVER;
 use crate::request_memory::{fill, store};
@@ -59,4 +59,26 @@ fn a_small_node_holds_data_within_its_limit() {
         assert_eq!(held(), 0);
         assert!(server.peak_resident() <= limit << 20, "{} bytes in {limit} MiB", server.peak_resident());
     }
+}
+
+#[test]
+fn the_backlog_of_a_small_node_leaves_most_memory_to_keys() {
+    simulate!();
+    let options = |limit| {
+        ["--memory-limit", limit, "--maxmemory-policy", "allkeys-lru", "--repl-diskless-sync-delay", "0"]
+    };
+    let check = |primary: &Server| {
+        store(primary, "new:", 0..30_000, 1000);
+        let data = primary.number("mem_data");
+        assert!(data > 2 * primary.number("mem_backlog"), "{}", primary.run("INFO memory"));
+        assert_eq!(primary.number("sync_full"), 1);
+    };
+    for limit in ["24mb", "32mb"] {
+        let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &options(limit)));
+        replica.follow(&primary);
+        check(&primary);
+    }
+    // In 24 MiB, the simulated 12 MiB of code leave a cluster node no memory for keys.
+    let cluster = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 1 }, &options("32mb"));
+    check(&cluster[0]);
 }

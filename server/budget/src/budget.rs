@@ -6,10 +6,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::controller::{Admission, Controller, DataState, Event, ProcessState, Report, Usage};
-use crate::limits::{Limits, MIB, RESERVED_FROM, Share, UNLIMITED};
+use crate::limits::{Limits, MIB, RESERVED_FROM, Share, UNLIMITED, scaled};
 use crate::reservation::{Load, Reservations};
 
-/// The least history that the default backlog keeps.
+/// The least history that the default backlog keeps in a large node.
 pub const HISTORY_MIN: u64 = 4 * MIB;
 
 /// The most that in-sync replicas may lack before writes wait. It fills the largest window twice.
@@ -517,17 +517,25 @@ impl<P: Process> Budget<P> {
         if self.get(Account::Log).min(self.get(Account::Stream)) > MIB { 2 } else { 1 }
     }
 
+    /// The least history of the default backlog. It holds one window of a replication stream.
+    pub fn history_min(&self) -> u64 {
+        scaled(HISTORY_MIN, self.plan.limit.get(), MIB)
+    }
+
     /// The bounds of a backlog whose size is `configured`.
     pub fn backlog_size(&self, configured: usize) -> BacklogSize {
         let (limits, controller) = *self.state.lock();
         if !limits.has_default_backlog || limits.lowest() == UNLIMITED {
             return BacklogSize { history: configured, most: configured };
         }
-        let mut most = Share::Backlog.of(limits.process.saturating_sub(controller.overhead));
+        let least = self.history_min();
+        let share = Share::Backlog.of(limits.process.saturating_sub(controller.overhead));
+        // A small node takes less: a burst fills the backlog between two acknowledgements, and a full resync is short.
+        let mut most = scaled(share, limits.process, least);
         let is_replica = controller.data == DataState::Loading;
         if limits.process != UNLIMITED && (is_replica || !limits.evicts || self.has_nothing_to_evict()) {
             // The data cannot give way, so the backlogs share what it leaves. A replica need not leave its copy any margin.
-            let margin = if is_replica { limits.allowed_holes() + HISTORY_MIN } else { 0 };
+            let margin = if is_replica { limits.allowed_holes() + least } else { 0 };
             let free =
                 self.data_limit(0).saturating_add(self.backlog() + margin).saturating_sub(self.data() + MIB);
             most = most.min(free / self.backlogs());
@@ -535,8 +543,8 @@ impl<P: Process> Budget<P> {
         if controller.process == ProcessState::Exhausted {
             most = most.min(self.backlog() / self.backlogs() / 2);
         }
-        let most = configured.min((most / MIB * MIB).max(HISTORY_MIN) as usize);
-        BacklogSize { history: most.min(Share::History.of(limits.lowest()).max(HISTORY_MIN) as usize), most }
+        let most = configured.min((most / MIB * MIB).max(least) as usize);
+        BacklogSize { history: most.min(Share::History.of(limits.lowest()).max(least) as usize), most }
     }
 
     /// The same for a shard's backlog, which by default grows with the limit: a larger shard takes longer to copy again.
@@ -550,8 +558,8 @@ impl<P: Process> Budget<P> {
 
     /// How many bytes of the log in-sync replicas may lack before writes wait, whatever the backlog's size.
     pub fn in_sync_lag(&self) -> u64 {
-        self.process_limit()
-            .map_or(IN_SYNC_LAG_MAX, |limit| Share::Lag.of(limit).clamp(HISTORY_MIN, IN_SYNC_LAG_MAX))
+        let Some(limit) = self.process_limit() else { return IN_SYNC_LAG_MAX };
+        Share::Lag.of(limit).clamp(self.history_min(), IN_SYNC_LAG_MAX)
     }
 
     /// How many bytes the log keeps for them at most.
@@ -565,6 +573,6 @@ impl<P: Process> Budget<P> {
         if limits.process == UNLIMITED || !limits.has_default_backlog {
             return 0;
         }
-        self.backlog().saturating_sub((HISTORY_MIN + 2 * MIB) * self.backlogs())
+        self.backlog().saturating_sub((self.history_min() + 2 * MIB) * self.backlogs())
     }
 }

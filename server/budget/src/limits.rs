@@ -125,8 +125,9 @@ const _: () = assert!(
 );
 
 /// A fixed size in a small node, where it is still at least `least`.
-fn scaled(bytes: u64, limit: u64, least: u64) -> u64 {
-    (bytes * limit.min(SMALL_NODE) / SMALL_NODE).max(least)
+pub(crate) fn scaled(bytes: u64, limit: u64, least: u64) -> u64 {
+    let size = if limit < SMALL_NODE { bytes * limit / SMALL_NODE } else { bytes };
+    size.max(least)
 }
 
 /// The limits, in bytes.

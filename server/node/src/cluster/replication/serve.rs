@@ -15,7 +15,6 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nuthatch_budget::HISTORY_MIN;
 use nuthatch_cluster::internal::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
@@ -496,7 +495,7 @@ impl Core {
 
     /// The replica may have to queue a whole window, so a small node gets a small one.
     fn window_max(&self) -> u64 {
-        self.backlog_size().history.max(HISTORY_MIN as usize) as u64
+        (self.backlog_size().history as u64).max(BUDGET.history_min())
     }
 
     /// Whether more records follow at once, and no client gains from an acknowledgement before them.
