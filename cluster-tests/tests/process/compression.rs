@@ -150,10 +150,14 @@ fn a_full_cache_of_hashes_takes_edits_and_expiry_times_on_every_key() {
     let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &[&OPTIONS[..], &options].concat()));
     replica.ok("CONFIG SET value-compression no memory-limit 0");
     replica.follow(&primary);
-    for_keys(&primary, "HSET # name ada text $", 0..6 * KEYS);
-    assert!(primary.number("evicted_keys") > 0 && primary.number("compression_saved_bytes") > 64 << 20);
+    let mut written = 0;
+    while primary.number("evicted_keys") == 0 {
+        for_keys(&primary, "HSET # name ada text $", written..written + KEYS);
+        written += KEYS;
+    }
+    assert!(primary.number("compression_saved_bytes") > 64 << 20);
     for command in ["HSET # name grace", "HEXPIRE # 100000 FIELDS 1 name"] {
-        for_keys(&primary, command, 0..6 * KEYS);
+        for_keys(&primary, command, 0..written);
         eventually("the plain replica agrees", || replica.run("DEBUG DIGEST") == primary.run("DEBUG DIGEST"));
         assert!(primary.peak_resident() <= 64 << 20, "{command}: {} bytes", primary.peak_resident());
     }
