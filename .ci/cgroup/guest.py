@@ -1,6 +1,6 @@
 """Boots Linux under emulation, so that a test can make cgroups and meet the OOM killer without privileges.
 
-The guest has one CPU, and no disk or network device. Its memory accounting is real, and its timings are not.
+The guest has one CPU, an empty disk and no network device. Its memory accounting is real, and its timings are not.
 Packages are unpacked instead of installed, because they would replace the machine's own kernel and QEMU tools.
 """
 
@@ -15,6 +15,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 TIMEOUT = 600
+DISK_BYTES = 256 << 20
 KERNEL_OPTIONS = (
     "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check nowatchdog cryptomgr.notests init_on_alloc=0 "
     "tsc=reliable"
@@ -102,12 +103,19 @@ def boot(binary: Path) -> Iterator[Guest]:
     lib = "lib/x86_64-linux-gnu"
     with tempfile.TemporaryDirectory(prefix="nuthatch-guest-") as work:
         console = Path(work, "console")
+        disk = Path(work, "disk")
+        with disk.open("wb") as image:
+            image.truncate(DISK_BYTES)
+        drive = f"file={disk},format=raw,file.locking=off"
         command: list[str | Path] = [
             *("setpriv", "--pdeathsig", "KILL"),
             *("env", f"LD_LIBRARY_PATH={qemu}/usr/{lib}:{qemu}/{lib}", f"QEMU_MODULE_DIR={qemu}/usr/{lib}/qemu"),
             *(f"{qemu}/usr/bin/qemu-system-x86_64", "-L", f"{qemu}/usr/share/qemu", "-L", f"{qemu}/usr/share/seabios"),
             *("-accel", "tcg,tb-size=128", "-cpu", "Westmere", "-m", "1024"),
             *("-nodefaults", "-nic", "none", "-display", "none", "-no-reboot"),
+            # Debian's kernel has NVMe built in, and Ubuntu's IDE. The guest uses the one that it finds.
+            *("-drive", f"{drive},if=none,id=disk", "-device", "nvme,drive=disk,serial=disk"),
+            *("-drive", f"{drive},if=ide"),
             *("-kernel", kernel, "-initrd", initramfs(Path(work, "root"), binary), "-append", KERNEL_OPTIONS),
             *("-serial", f"file:{console}", "-serial", "stdio"),
         ]

@@ -31,6 +31,14 @@ new_container() { # limit
   mkdir $box && echo "$1" >$box/memory.max
 }
 
+# Other files are in memory, and count towards the limit of the container that writes them.
+new_disk() { # directory
+  local device=/dev/nvme0n1
+  [ -b $device ] || device=/dev/sda
+  if grep -q "^$device " /proc/mounts; then umount $device || return; fi
+  mkdir -p "$1" && mke2fs $device >/dev/null && mount -t ext4 $device "$1"
+}
+
 # Replaces the shell, so that `inside COMMAND &` leaves the command's process ID in $!.
 inside() { # command...
   echo 0 >$box/cgroup.procs && exec "$@"

@@ -81,15 +81,18 @@ def dev_grows(guest: Guest) -> None:
 
 
 def small(guest: Guest, mib: int = 32) -> None:
-    """A cache in a container of 32 MiB is turned over, runs a script and saves."""
-    guest.run(f"new_container {mib}M")
-    guest.run(f"inside nuthatch server {CACHE} >log 2>&1 & retry redis-cli -e ping && fill 6379 a 600")
+    """A cache in a container of 32 MiB is turned over, runs a script, saves to a disk and keeps most keys."""
+    guest.run(f"new_container {mib}M && new_disk /data")
+    guest.run(f"inside nuthatch server {CACHE} --dir /data >log 2>&1 & retry redis-cli -e ping && fill 6379 a 600")
     guest.run("redis-benchmark --csv -r 100000000 -n 40000 -P 16 -c 4 -d 1000 -t set && redis-cli -e eval 'return 1' 0")
     assert info(guest, 6379, "evicted_keys") > 0, "the cache is not full"
     held = info(guest, 6379, "mem_data") >> 20
     print(f"{held} MiB of data in {mib} MiB")
     assert held >= mib - 20, "the fixed costs have grown"
-    guest.run("redis-cli -e save")
+    guest.run("redis-cli -e save && test -s /data/dump.rdb")
+    kept = info(guest, 6379, "mem_data") >> 20
+    print(f"{kept} MiB after a save")
+    assert 2 * kept > held, "the save has evicted most keys"
 
 
 def smallest(guest: Guest) -> None:
