@@ -278,7 +278,7 @@ VALKEY = [
     Difference("import-mode", "`import-mode` has no effect, and `CLIENT IMPORT-SOURCE` is missing."),
     Difference(
         "future-payloads",
-        "`RESTORE` refuses a payload of an unknown version, whatever `rdb-version-check` says.",
+        "`RESTORE` accepts a payload of a later RDB version below 160 if it knows the type, whatever `rdb-version-check` says.",
     ),
     Difference(
         "polygon-order",

@@ -54,13 +54,15 @@ pub struct RestoreReport {
     indexes: Definitions,
     /// The search definitions of Redis or Valkey in the files.
     foreign: BTreeSet<String>,
+    /// The RDB versions of the files that this release does not know.
+    later_versions: BTreeSet<u16>,
     /// How many keys the target has afterwards; none after a dry run.
     held: Option<u64>,
 }
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { keys, expired, held, ref libraries, ref indexes, ref foreign } = *self;
+        let Self { keys, expired, held, ref libraries, ref indexes, ref foreign, ref later_versions } = *self;
         let verb = if held.is_some() { "Restored" } else { "The files are intact. Would restore" };
         write!(f, "{verb} {keys} keys")?;
         if expired > 0 {
@@ -75,6 +77,12 @@ impl fmt::Display for RestoreReport {
         for (_, schema) in indexes.iter().filter(|(_, schema)| schema.skips_initial_scan()) {
             let name = printable(schema.name());
             write!(f, "\nThe index {name} loses SKIPINITIALSCAN, so FT.DROPINDEX DD deletes all its keys")?;
+        }
+        for version in later_versions {
+            write!(
+                f,
+                "\nRDB version {version} is later than this release knows, but all that its files hold is known"
+            )?;
         }
         for definition in foreign {
             write!(f, "\nThis search definition is not imported, so create it again: {definition}")?;
@@ -135,6 +143,7 @@ impl Restore {
         let libraries = Mutex::new(Libraries::default());
         let indexes = Mutex::new(Definitions::default());
         let foreign = Mutex::new(BTreeSet::new());
+        let later_versions = Mutex::new(BTreeSet::new());
         // A named user may be limited to some keys.
         let is_restricted = target.check_writable()? || self.options.login.user.is_some();
         let compresses = target.compressing_slots()?;
@@ -142,7 +151,7 @@ impl Restore {
         workers::try_for_each(self.options.jobs, files, |file| {
             let (mut probe, mut types) = (Batch::probe(target), BTreeSet::new());
             let mut bytes = vec![0; usize::from(SLOT_COUNT)];
-            let (found, found_indexes, found_foreign) = file.for_each_key(&bar, |key| {
+            let extras = file.for_each_key(&bar, |key| {
                 if target.has_expired(key) {
                     expired.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
@@ -161,12 +170,13 @@ impl Restore {
             for (most, bytes) in slot_bytes.iter().zip(bytes) {
                 most.fetch_max(bytes, Ordering::Relaxed);
             }
-            libraries.lock().merge(&found);
-            for (db, _) in found_indexes.iter() {
+            libraries.lock().merge(&extras.libraries);
+            for (db, _) in extras.indexes.iter() {
                 target.client(db)?;
             }
-            indexes.lock().merge(found_indexes);
-            foreign.lock().extend(found_foreign.descriptions().map(str::to_owned));
+            indexes.lock().merge(extras.indexes);
+            foreign.lock().extend(extras.foreign.descriptions().map(str::to_owned));
+            later_versions.lock().extend(extras.later_version);
             probe.send()
         })?;
         target.check_capacity(&Vec::from_iter(slot_bytes.into_iter().map(AtomicU64::into_inner)))?;
@@ -179,6 +189,7 @@ impl Restore {
             libraries: libraries.into_inner(),
             indexes: indexes.into_inner(),
             foreign: foreign.into_inner(),
+            later_versions: later_versions.into_inner(),
             held: None,
         })
     }

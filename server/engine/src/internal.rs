@@ -26,7 +26,7 @@ pub use crate::execute::waiting::execute_or_wait;
 pub use crate::execute::{execute, execute_keyspace, wants_moment};
 pub use crate::format::foreign_search::ForeignSearch;
 pub use crate::format::rdb::checksum::Crc64;
-pub use crate::format::rdb::file::INDEXES_FIELD;
+pub use crate::format::rdb::file::{INDEXES_FIELD, RDB_MAGIC_LEN, later_rdb_version};
 pub use crate::format::record;
 pub use crate::store::codec::force_compression;
 pub use crate::store::effect::{Effect, EffectSink, Running};

@@ -78,6 +78,15 @@ fn read_manifest(file: &Location, size: u64) -> Result<Manifest, Error> {
     Manifest::parse(&json).map_err(|source| Error::Manifest { location: file.to_string(), source })
 }
 
+/// What a file has beside its keys.
+pub(super) struct Extras {
+    pub(super) libraries: Libraries,
+    pub(super) indexes: Definitions,
+    pub(super) foreign: ForeignSearch,
+    /// Its RDB version, if this release does not know that.
+    pub(super) later_version: Option<u16>,
+}
+
 impl SourceFile {
     /// The file may be a running server's, even the target's own, which FLUSHALL replaces with an empty one.
     fn plain(mut location: Location, size: u64) -> Result<Self, Error> {
@@ -98,12 +107,12 @@ impl SourceFile {
         }
     }
 
-    /// Visits every key, and returns the function libraries and search indexes. The checksums are compared at the end.
+    /// Visits every key, and returns what the file has beside them. The checksums are compared at the end.
     pub(super) fn for_each_key(
         &self,
         bar: &ProgressBar,
         mut visit: impl FnMut(&RdbKey<'_>) -> Result<(), Error>,
-    ) -> Result<(Libraries, Definitions, ForeignSearch), Error> {
+    ) -> Result<Extras, Error> {
         let file = || self.location.to_string();
         let unreadable = |source| self.unreadable(source);
         let input = Hashed::new(bar.wrap_read(self.location.read(self.size)));
@@ -121,13 +130,14 @@ impl SourceFile {
         }
         let libraries = reader.libraries().clone();
         let foreign = reader.foreign_search().clone();
+        let later_version = reader.later_version();
         let trailing = io::copy(&mut input, &mut io::sink()).map_err(|error| unreadable(error.into()))?;
         let what = match &self.entry {
             Some(entry) if entry.sha256 != input.get_ref().sha256() => "SHA-256 checksum",
             Some(entry) if entry.keys != keys => "number of keys",
             Some(_) if !in_slots => "set of slots",
             _ if trailing > 0 => return Err(Error::TrailingData { file: file(), bytes: trailing }),
-            _ => return Ok((libraries, indexes, foreign)),
+            _ => return Ok(Extras { libraries, indexes, foreign, later_version }),
         };
         Err(Error::Mismatch { file: file(), what })
     }

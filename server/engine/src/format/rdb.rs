@@ -1,7 +1,7 @@
 //! Values in the format of Redis' RDB files: the payloads of DUMP, RESTORE and MIGRATE, and the files.
 //!
 //! A payload is a type byte, the value, the format's version (two bytes) and a CRC-64 of all before it, both
-//! little-endian. Everything that Redis up to 8.8 and Valkey up to 9.1 write for the types that exist here is read: also the packed forms,
+//! little-endian. Everything that Redis up to 8.10 and Valkey up to 9.1 write for the types that exist here is read: also the packed forms,
 //! whose bytes are another process's memory and are trusted in nothing ([`packed`]). Written are only the plain forms, an
 //! element after the other: every version reads those, and makes of them what it keeps in memory itself. Streams have no such form ([`stream`]).
 //!
@@ -22,6 +22,7 @@ mod read;
 mod save;
 pub(crate) mod sliced;
 mod stream;
+mod template;
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
@@ -68,6 +69,11 @@ mod kind {
     /// Streams of Redis 8.6 and 8.8.
     pub(super) const STREAM_4: u8 = 26;
     pub(super) const STREAM_5: u8 = 27;
+    /// Hashes of Redis 8.10 whose field names are in a template.
+    pub(super) const HASH_TEMPLATE_LISTPACK: u8 = 29;
+    pub(super) const HASH_TEMPLATE_LISTPACK_BY_ID: u8 = 30;
+    pub(super) const HASH_TEMPLATE_ARRAY: u8 = 31;
+    pub(super) const HASH_TEMPLATE_ARRAY_BY_ID: u8 = 32;
     pub(super) const MODULE: u8 = 7;
     /// Unsupported types.
     pub(super) const MODULE_FIRST: u8 = 6;
@@ -127,7 +133,10 @@ fn without_footer(payload: &[u8]) -> Result<(&[u8], Format), BadPayload> {
     let version = u16::from_le_bytes(version.try_into().map_err(|_| BadPayload::Footer)?);
     let checksum = u64::from_le_bytes(checksum.try_into().map_err(|_| BadPayload::Footer)?);
     let format = Format::new(version).ok_or(BadPayload::Footer)?;
-    if CRC64.checksum(&payload[..at + 2]) == checksum { Ok((value, format)) } else { Err(BadPayload::Footer) }
+    // Redis replicates HIMPORT as a RESTORE without a checksum.
+    let is_unchecked = checksum == 0 && format.has_templates();
+    let is_intact = is_unchecked || CRC64.checksum(&payload[..at + 2]) == checksum;
+    if is_intact { Ok((value, format)) } else { Err(BadPayload::Footer) }
 }
 
 /// Appends an object as a payload has it, for another node of ours.
@@ -243,7 +252,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_from_outside_never_panic(kind in 0_u8..30, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn bytes_from_outside_never_panic(kind in 0_u8..34, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let mut payload = vec![kind];
             payload.extend(bytes);
             let _ = load::value(&payload, &Limits::default());

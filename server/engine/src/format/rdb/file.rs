@@ -25,7 +25,7 @@ use crate::store::stamp::Used;
 use crate::value::Limits;
 
 pub(crate) use load::{Decoded, Purpose};
-pub use load::{LoadError, RdbKey, RdbReader};
+pub use load::{LoadError, RDB_MAGIC_LEN, RdbKey, RdbReader, later_rdb_version};
 
 /// The version of files without hashes whose fields have deadlines: Redis 5's.
 const VERSION: u16 = 9;
@@ -70,6 +70,9 @@ impl Outline {
 
 /// What is not a key with its value.
 pub(super) mod opcode {
+    /// Opcodes are given out downwards, and types upwards. An unknown number from here on is taken for an opcode.
+    pub(super) const LOWEST: u8 = 0xE0;
+    pub(super) const HASH_TEMPLATE: u8 = 0xF2;
     /// A slot migration that a Valkey node is the target of.
     pub(super) const SLOT_IMPORT: u8 = 0xF3;
     /// Where a slot of a cluster begins.

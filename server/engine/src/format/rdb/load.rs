@@ -5,6 +5,7 @@
 //! no value: Redis never writes them.
 
 use super::read::{Input, Malformed, Read, Reader, parse_score};
+use super::template::Templates;
 use super::{Value, kind, module, packed, stream};
 use crate::base::End;
 use crate::value::{Collection, Hash, IntegerText, Item, Limits, List, Set, SortedSet};
@@ -53,7 +54,7 @@ pub(super) fn of_kind<'a>(reader: &mut impl Input<'a>, kind: u8, limits: &Limits
         kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
             Value::Object(stream::load(reader, kind, limits)?.into_object())
         }
-        _ => return Err(Malformed),
+        _ => Templates::default().load(reader, kind, limits)?,
     })
 }
 

@@ -4,7 +4,7 @@
 //! comes ([`streamed`]), or held for a caller that wants its bytes ([`tape`]). What a count or a length promises
 //! is believed only as far as there are bytes. Checksums are compared where a file has one.
 //!
-//! Everything that Redis up to 8.8 and Valkey up to 9.1 write for the types that exist here is read. A key of another type or the
+//! Everything that Redis up to 8.10 and Valkey up to 9.1 write for the types that exist here is read. A key of another type or the
 //! data of a module ends the loading, unless the caller wants them passed over: nobody is to find out later what is
 //! missing.
 
@@ -16,7 +16,7 @@ mod tape;
 use std::io;
 
 pub(crate) use self::reader::Decoded;
-pub use self::reader::{RdbKey, RdbReader};
+pub use self::reader::{RDB_MAGIC_LEN, RdbKey, RdbReader, later_rdb_version};
 pub(crate) use self::streamed::Purpose;
 pub(super) use self::streamed::Streamed;
 pub(super) use self::tape::Tape;
@@ -31,9 +31,9 @@ pub enum LoadError {
     /// It does not begin as such a file does.
     #[error("it is not an RDB file")]
     NotRdb,
-    /// A later version of Redis wrote it.
+    /// Its version is outside the numbering of Redis and Valkey.
     #[error(
-        "it has RDB version {0}; this server reads versions up to {REDIS_NEWEST} (Redis 8.8) and {VALKEY} (Valkey 9)"
+        "it has RDB version {0}; this server knows versions up to {REDIS_NEWEST} (Redis 8.10) and {VALKEY} (Valkey 9)"
     )]
     TooNew(u16),
     /// It ends before its end.

@@ -68,7 +68,8 @@ fn the_version_decides_what_a_type_number_means() {
     let hash = b"\x16\x01\x01f\x01v\xff\xff\xff\xff\xff\xff\xff\xff";
     assert_eq!(error(hash, 80), None);
     assert_eq!(error(hash, 12), Some(BadPayload::Format));
-    assert_eq!([error(hash, 15), error(hash, 81)], [Some(BadPayload::Footer); 2]);
+    assert_eq!([error(hash, 15), error(hash, 81)], [Some(BadPayload::Format), None]);
+    assert_eq!(error(hash, 222), Some(BadPayload::Footer));
     assert_eq!(error(b"\x1c", 14), Some(BadPayload::Unsupported("an array")));
     assert!(matches!(loaded(b"REDIS0080").1, Err(LoadError::TooNew(80))));
 }

@@ -11,15 +11,21 @@ use nuthatch_proto::ids::Timestamp;
 use super::LoadError;
 use super::streamed::{Purpose, Streamed};
 use super::tape::Tape;
+use crate::base::time_shift::TimeShift;
 use crate::format::foreign_search::ForeignSearch;
 use crate::format::libraries::Libraries;
 use crate::format::rdb::file::opcode;
 use crate::format::rdb::format::Format;
 use crate::format::rdb::module::TypeId;
 use crate::format::rdb::read::{Admit, Malformed};
+use crate::format::rdb::template::Templates;
 use crate::format::rdb::{self, Value, kind, printable};
+use crate::store::entry::ValueRef;
 use crate::store::stamp::Used;
 use crate::value::Limits;
+
+/// The length of `REDIS0014`, with which a file begins.
+pub const RDB_MAGIC_LEN: usize = 9;
 
 /// Header fields beyond this many are ignored.
 const AUX_FIELDS_MAX: usize = 64;
@@ -36,6 +42,7 @@ pub struct RdbReader<R> {
     skipped: u64,
     libraries: Libraries,
     foreign_search: ForeignSearch,
+    templates: Templates,
     finished: bool,
 }
 
@@ -76,7 +83,7 @@ struct Head {
 impl RdbKey<'_> {
     /// The value as a payload for `RESTORE`.
     pub fn payload(&self) -> Vec<u8> {
-        rdb::with_footer(self.value.to_vec(), self.format.version())
+        rdb::with_footer(self.value.to_vec(), self.format.payload_version())
     }
 
     /// The payload in two parts, under the oldest version that has its type. The key is from a file that this server wrote for
@@ -169,6 +176,7 @@ impl<R: Read> RdbReader<R> {
             skipped: 0,
             libraries: Libraries::default(),
             foreign_search: ForeignSearch::default(),
+            templates: Templates::default(),
             finished: false,
         })
     }
@@ -194,6 +202,12 @@ impl<R: Read> RdbReader<R> {
         &self.foreign_search
     }
 
+    /// The file's version, if it is later than this release knows.
+    #[doc(hidden)]
+    pub fn later_version(&self) -> Option<u16> {
+        (!self.format.is_known()).then_some(self.format.version())
+    }
+
     /// The value of an auxiliary field in the header, such as `redis-ver`.
     pub fn aux(&self, name: &str) -> Option<&[u8]> {
         self.aux.iter().find(|(field, _)| field == name.as_bytes()).map(|(_, value)| &value[..])
@@ -202,10 +216,24 @@ impl<R: Read> RdbReader<R> {
     /// The next key, or `None` once the file has ended and its checksum matches. Do not continue after an error.
     pub fn next_key(&mut self) -> Result<Option<RdbKey<'_>>, LoadError> {
         let Some(head) = self.next_head()? else { return Ok(None) };
-        if head.kind != kind::MODULE {
+        if Templates::is_hash(head.kind) {
+            self.hold_as_plain_hash(head.kind)?;
+        } else if head.kind != kind::MODULE {
             self.tape.value(head.kind)?;
         }
         Ok(Some(self.held_key(head)))
+    }
+
+    /// The holder of a key gets no templates, so the value must name its fields.
+    fn hold_as_plain_hash(&mut self, kind: u8) -> Result<(), LoadError> {
+        let decoded = Streamed::decode(&mut self.tape, Purpose::Load, &|_| true, |input| {
+            self.templates.load(input, kind, &Limits::default())
+        });
+        let Value::Object(hash) = decoded? else { return Err(self.tape.damaged()) };
+        self.tape.forget();
+        let hash = ValueRef::Object(&hash);
+        rdb::save::value(&mut self.tape.held, None, hash, rdb::Version::Oldest, TimeShift::ZERO);
+        Ok(())
     }
 
     /// The same without holding the value's encoding. `admit` hears of the bytes that decoding makes.
@@ -221,7 +249,11 @@ impl<R: Read> RdbReader<R> {
         } else {
             let start = self.tape.at;
             match Streamed::decode(&mut self.tape, purpose, admit, |input| {
-                rdb::load::of_kind(input, head.kind, limits)
+                if Templates::is_hash(head.kind) {
+                    self.templates.load(input, head.kind, limits)
+                } else {
+                    rdb::load::of_kind(input, head.kind, limits)
+                }
             }) {
                 // The decoder refused it without reading a byte.
                 Err(LoadError::Damaged { at, .. }) if at == start => {
@@ -264,6 +296,13 @@ impl<R: Read> RdbReader<R> {
                 code @ (opcode::FUNCTION_EARLY | opcode::MODULE_AUX | opcode::SLOT_IMPORT) => {
                     self.skipped +=
                         u64::from(tape.beside(code, self.skip_unsupported, &mut self.foreign_search)?);
+                }
+                opcode::HASH_TEMPLATE if self.format.has_templates() => {
+                    Streamed::decode(tape, Purpose::Load, &|_| true, |input| self.templates.define(input))?;
+                }
+                code @ opcode::LOWEST.. => {
+                    let place = format!("RDB opcode {code}, at byte {}", tape.at - 1);
+                    return Err(LoadError::Unknown { what: "a record of an unknown kind", place });
                 }
                 kind => {
                     if self.read_key(kind, has_metadata)? {
@@ -331,8 +370,14 @@ impl<R> std::fmt::Debug for RdbReader<R> {
     }
 }
 
+/// The version of a file that begins with these bytes, if it is later than this release knows.
+pub fn later_rdb_version(magic: &[u8]) -> Option<u16> {
+    let format = parse_magic(magic.try_into().ok()?).ok()?;
+    (!format.is_known()).then_some(format.version())
+}
+
 /// Parses `REDIS0014` or `VALKEY080`.
-fn parse_magic(magic: &[u8; 9]) -> Result<Format, LoadError> {
+fn parse_magic(magic: &[u8; RDB_MAGIC_LEN]) -> Result<Format, LoadError> {
     let valkey = magic.strip_prefix(b"VALKEY");
     let version = valkey
         .or_else(|| magic.strip_prefix(b"REDIS"))
