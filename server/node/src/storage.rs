@@ -6,6 +6,7 @@ pub(crate) mod load;
 pub(crate) mod permissions;
 pub(crate) mod persistence;
 pub(crate) mod pipe;
+pub(crate) mod rdb_version;
 pub(crate) mod rewrites;
 pub(crate) mod snapshot;
 pub(crate) mod stream_position;

@@ -34,6 +34,7 @@ use crate::effects::feed::backlog;
 use crate::ops::{import, libraries};
 use crate::state::Node;
 use crate::state::role::{Phase, Transfer};
+use crate::storage::rdb_version::VersionCheck;
 use crate::sys::data_clock::Offsets;
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
@@ -356,12 +357,12 @@ fn download<T>(
     wire: &mut Wire<'_>,
     extent: Extent,
     patience: Duration,
-    parse: impl FnOnce(&mut Incoming<'_, '_>) -> Result<T, LoadError>,
+    parse: impl FnOnce(VersionCheck<&mut Incoming<'_, '_>>) -> Result<T, LoadError>,
 ) -> Result<T, Failed> {
     let pulse = Pulse::new(clock::monotonic());
     let mut incoming = Incoming { node, wire, extent, read: 0, pulse, patience, broken: None };
     incoming.note();
-    let loaded = parse(&mut incoming);
+    let loaded = parse(VersionCheck::new(&mut incoming));
     Resigned::check(&node.engine)?;
     if let Some(broken) = incoming.broken.take() {
         return Err(broken.into());

@@ -2,8 +2,10 @@
 //!
 //! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A temporary
 //! append log comes first without `appendonly` too. A file that is passed over
-//! is logged. One that cannot be read stops the start, because running without it would end in overwriting it.
+//! is logged, and stops the start if another server wrote it after the append log. One that cannot be read stops
+//! the start, because running without it would end in overwriting it.
 
+mod foreign_files;
 mod redis_aof;
 
 use std::fs;
@@ -21,8 +23,9 @@ use nuthatch_storage::{
 };
 use rustix::fs::Access;
 
+use self::foreign_files::Written;
 use self::redis_aof::RedisAof;
-use super::{permissions, stream_position};
+use super::{permissions, rdb_version, stream_position};
 use crate::effects::Effects;
 use crate::effects::disk::ownership::{loads_log, owner};
 use crate::effects::log::checkpoints::CHECKPOINTS_FIELD;
@@ -108,6 +111,7 @@ pub(crate) fn load(
     let (root, directory) = (settings.append_log_path(), effects.disk.files.log_path(settings));
     if Directory::has_log(&directory) {
         if loads_log(settings, &directory) {
+            foreign_files::check_log_is_newest(settings, &directory)?;
             return load_log(&loader, effects, settings);
         }
         match Directory::check_unused(&directory).and_then(|()| owner(settings).check(&directory)) {
@@ -127,7 +131,7 @@ pub(crate) fn load(
         }
     }
     if let Some(aof) = RedisAof::find(settings) {
-        if let Some(reason) = reason_to_skip_redis_aof(settings) {
+        if let Some(reason) = reason_to_skip_redis_aof(&aof, settings) {
             tracing::warn!(file = %aof.path.display(), reason, "Not loading the append-only file of Redis");
         } else {
             let libraries = aof.load(&loader, renames, settings.persistence.load_truncated)?;
@@ -138,14 +142,16 @@ pub(crate) fn load(
     load_dump(&loader, effects, settings)
 }
 
-fn reason_to_skip_redis_aof(settings: &Settings) -> Option<&'static str> {
+fn reason_to_skip_redis_aof(aof: &RedisAof, settings: &Settings) -> Option<&'static str> {
     if !settings.persistence.appendonly {
         Some("appendonly is off")
     } else if settings.cluster.enabled {
         Some("it belongs to no shard of this cluster")
     } else {
         let is_ours = Loader::origin(&settings.dump_path()).is_ok_and(|origin| origin != Origin::Foreign);
-        is_ours.then_some("Nuthatch has saved a snapshot here since")
+        let times = aof.last_written(settings).zip(Written::of(settings.dump_path()));
+        let is_aof_newer = times.is_some_and(|(aof, dump)| aof.may_be_after(&dump));
+        (is_ours && !is_aof_newer).then_some("Nuthatch has saved a snapshot here since")
     }
 }
 
@@ -230,6 +236,7 @@ fn load_dump(
         return Ok(None);
     }
     tracing::info!(file = %path.display(), bytes = size, "Loading the snapshot");
+    rdb_version::check_file(&path);
     let loader = &on_stored_clock(loader, effects, Loader::snapshot_clock(&path));
     loader.progress.total.store(size, Ordering::Relaxed);
     let loaded = if position.is_some() {

@@ -18,6 +18,8 @@ use nuthatch_proto::resp::Args;
 use nuthatch_storage::Loader;
 
 use super::CannotLoad;
+use super::foreign_files::Written;
+use crate::storage::rdb_version;
 
 /// An append-only log written by Redis or Valkey.
 #[derive(Debug)]
@@ -37,6 +39,14 @@ impl RedisAof {
         }
         let path = settings.dir.join(name);
         path.is_file().then_some(Self { path, is_manifest: false })
+    }
+
+    /// The newest of its files.
+    pub(super) fn last_written(&self, settings: &Settings) -> Option<Written> {
+        if !self.is_manifest {
+            return Written::of(self.path.clone());
+        }
+        Written::newest_in(&settings.append_log_path(), |name| is_part(name, &settings.persistence.filename))
     }
 
     /// Replays the log into an empty engine. Nothing may expire or be evicted meanwhile.
@@ -64,6 +74,7 @@ impl RedisAof {
             JsonDialect::Redis7
         });
         for (index, path) in files.iter().enumerate() {
+            rdb_version::check_file(path);
             let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
             let cx = &mut Context::with_sink(loader.now, &NoEffects, &mut stats, &mut rng);
@@ -103,10 +114,11 @@ fn failure(path: &Path, reason: impl ToString) -> CannotLoad {
 
 /// Whether the directory has base or incremental files of that log.
 fn has_parts(directory: &Path, log_name: &str) -> bool {
-    fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        let part = name.strip_prefix(log_name).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
-        matches!(part, Some((number, "base.rdb" | "base.aof" | "incr.aof")) if number.parse::<u64>().is_ok())
-    })
+    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| is_part(&entry.file_name().to_string_lossy(), log_name))
+}
+
+fn is_part(name: &str, log_name: &str) -> bool {
+    let part = name.strip_prefix(log_name).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
+    matches!(part, Some((number, "base.rdb" | "base.aof" | "incr.aof")) if number.parse::<u64>().is_ok())
 }
