@@ -301,9 +301,51 @@ fn a_user_needs_every_key_under_every_prefix() {
             ("EVAL \"return redis.pcall('FT.AGGREGATE', 'two', '*')\" 0", "-NOPERM"),
             (&format!("FT.CURSOR READ i {cursor}"), "-Cursor not found"),
             ("FT.DROPINDEX i DD", "-NOPERM"),
-            ("FT.DROPINDEX i", "OK"),
+            ("FT.DROPINDEX i", "-NOPERM"),
+            ("FT.ALTER i SCHEMA ADD x TAG", "-NOPERM"),
+            ("FT.ALIASADD a i", "-NOPERM"),
+            ("FT.SEARCH two @missing:(", "-NOPERM"),
         ],
     );
+}
+
+#[test]
+fn a_user_who_has_filled_the_cursors_loses_the_oldest_to_another() {
+    simulate!();
+    const OPEN: &str = "FT.AGGREGATE i * LOAD 1 @n WITHCURSOR COUNT 1";
+    let server = Server::standalone(SERVER, &PATIENT);
+    server.run_all(&[CREATE, "HSET doc:1 n 1", "HSET doc:2 n 2", "ACL SETUSER u on nopass +@all ~*"]);
+    let (greedy, other) = (&mut server.connect(), &mut server.connect());
+    let opened = greedy.ask_all(&vec![Vec::from_iter(OPEN.split(' ')); 1024]).unwrap();
+    assert!(opened.iter().all(|reply| reply.as_error().is_none()));
+    check(greedy, &[(OPEN, "-A node keeps at most 1024 cursors")]);
+    check(other, &[("AUTH u x", "OK")]);
+    assert!(ask(other, OPEN).starts_with('['));
+    check(greedy, &[(OPEN, "-A node keeps at most 1024 cursors")]);
+    let read = |reply: &Frame| format!("FT.CURSOR READ i {}", show(&reply.as_elements().unwrap()[1]));
+    assert_eq!(opened.iter().filter(|reply| ask(greedy, &read(reply)).starts_with('-')).count(), 1);
+}
+
+#[test]
+fn indexes_that_share_a_scan_get_their_own_documents() {
+    simulate!();
+    let mut server = Server::standalone(SERVER, &PATIENT);
+    let indexes = [
+        ("a", "HASH PREFIX 1 a", 2),
+        ("ab", "HASH PREFIX 2 ab b", 2),
+        ("all", "HASH", 4),
+        ("json", "JSON", 1),
+    ];
+    server.run_all(&["HSET a n 1", "HSET ab n 1", "HSET b n 1", "HSET c n 1", "JSON.SET abc $ {}"]);
+    for (name, keys, _) in indexes {
+        server.ok(&format!("FT.CREATE {name} ON {keys} TEMPORARY 60 SCHEMA $.n AS n NUMERIC"));
+    }
+    server.ok("SAVE");
+    server.restart();
+    server.await_text("INFO", "node_readiness:ready");
+    for (name, _, count) in indexes {
+        check(&mut server.connect(), &[(&format!("FT.SEARCH {name} * LIMIT 0 0"), &format!("[{count}]"))]);
+    }
 }
 
 #[test]

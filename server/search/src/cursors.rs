@@ -40,11 +40,14 @@ impl Cursors {
             return Ok(());
         }
         let mut all = self.0.lock();
-        let bytes: usize = all.values().map(|(_, table)| table.bytes()).sum();
-        if all.len() >= COUNT_MAX || bytes + table.bytes() > owner.bytes_max || all.contains_key(&owner.id) {
+        let displaced = to_displace(&all, &owner, table.bytes()).filter(|_| !all.contains_key(&owner.id));
+        let Some(displaced) = displaced else {
             return invalid(format!(
                 "A node keeps at most {COUNT_MAX} cursors, within search-max-result-size and a third of memory-limit. Read or delete others first"
             ));
+        };
+        for id in displaced {
+            all.remove(&id);
         }
         reply.array(2);
         table.write(reply);
@@ -84,6 +87,30 @@ impl Cursors {
         let mut all = self.0.lock();
         all.retain(|_, (owner, table)| !is_idle(owner, table, now));
         all.values().map(|(_, table)| table.bytes()).sum()
+    }
+}
+
+/// The cursors to delete so that a new one of `bytes` fits, or `None` if it does not.
+///
+/// One user may fill the node, but then loses its longest idle cursors to a user who would still have no more than it.
+fn to_displace(all: &BTreeMap<u64, (Owner, Table)>, new: &Owner, bytes: usize) -> Option<Vec<u64>> {
+    let mut kept = Vec::from_iter(all.values().map(|(owner, table)| (owner, table.bytes())));
+    let mut displaced = Vec::new();
+    loop {
+        let lacks_bytes = kept.iter().map(|(_, bytes)| bytes).sum::<usize>() + bytes > new.bytes_max;
+        if !lacks_bytes && kept.len() < COUNT_MAX {
+            return Some(displaced);
+        }
+        let cost = |bytes| if lacks_bytes { bytes } else { 1 };
+        let mut usage = BTreeMap::from([(&new.user, cost(bytes))]);
+        for (owner, bytes) in &kept {
+            *usage.entry(&owner.user).or_default() += cost(*bytes);
+        }
+        let (largest, _) =
+            usage.iter().filter(|(_, used)| **used > usage[&new.user]).max_by_key(|(_, used)| **used)?;
+        let oldest =
+            (0..kept.len()).filter(|&at| kept[at].0.user == **largest).min_by_key(|&at| kept[at].0.now)?;
+        displaced.push(kept.swap_remove(oldest).0.id);
     }
 }
 

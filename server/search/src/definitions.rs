@@ -10,7 +10,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use crate::error::{Error, Result, invalid};
 use crate::schema::{self, NAME_MAX, Schema};
 
-/// Each write to a hash or a JSON document is compared with the prefixes of its database's indexes.
+/// Each change stores all definitions again.
 const COUNT_MAX: usize = 1024;
 const BYTES_MAX: usize = 1 << 20;
 

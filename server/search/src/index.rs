@@ -3,6 +3,8 @@
 //! The lock order is a part's rows, then a slot, then a part's marks. So a writer only marks its key, and refreshes after it has
 //! unlocked the slot.
 
+pub(crate) mod together;
+
 use std::panic::UnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -239,6 +241,13 @@ impl Index {
         if outcome.is_ok() && extent == Extent::All {
             outcome = self.read_slots(number, state, store, proceed);
         }
+        self.note_progress(number, state);
+        outcome
+    }
+
+    /// Accounts for a part's memory, and publishes that its backlog is done if it is.
+    fn note_progress(&self, number: usize, state: &mut State) {
+        let shared = &self.parts[number];
         self.book(state);
         if state.backlog.keys.is_empty() && state.unread_slots() == 0 {
             state.growth = Growth::Following;
@@ -248,7 +257,6 @@ impl Index {
                 self.dirty.fetch_and(!(1 << number), Relaxed);
             }
         }
-        outcome
     }
 
     fn read_keys(
@@ -288,11 +296,7 @@ impl Index {
         proceed: &mut dyn FnMut() -> Result<(), Halt>,
     ) -> Result<(), Halt> {
         let schema = &*self.schema;
-        loop {
-            if backlog.scan.is_none() {
-                backlog.scan = backlog.slots.pop(number).map(|slot| (slot, 0));
-            }
-            let Some((slot, cursor)) = backlog.scan else { return Ok(()) };
+        read_slots(number, &mut backlog.slots, &mut backlog.scan, proceed, |(slot, cursor)| {
             let mut is_full = false;
             let next = store.scan(schema, slot, cursor, NOTHING_EXPIRED, &mut |key, document| {
                 is_full = is_full || (part.find(key).is_none() && !store.has_capacity(*growth));
@@ -300,12 +304,8 @@ impl Index {
                     part.put(schema, key, document);
                 }
             })?;
-            if is_full {
-                return Err(Halt::Full);
-            }
-            backlog.scan = (next != 0).then_some((slot, next));
-            proceed()?;
-        }
+            if is_full { Err(Halt::Full) } else { Ok(next) }
+        })
     }
 
     fn book(&self, state: &mut State) {
@@ -332,6 +332,25 @@ impl Index {
             }
         }
         false
+    }
+}
+
+/// Empties `slots` of part `number`. `step` reads some keys at the position in `scan`, and returns the next cursor.
+fn read_slots(
+    number: usize,
+    slots: &mut Slots,
+    scan: &mut Option<(Slot, u64)>,
+    proceed: &mut dyn FnMut() -> Result<(), Halt>,
+    mut step: impl FnMut((Slot, u64)) -> Result<u64, Halt>,
+) -> Result<(), Halt> {
+    loop {
+        if scan.is_none() {
+            *scan = slots.pop(number).map(|slot| (slot, 0));
+        }
+        let Some((slot, cursor)) = *scan else { return Ok(()) };
+        let next = step((slot, cursor))?;
+        *scan = (next != 0).then_some((slot, next));
+        proceed()?;
     }
 }
 

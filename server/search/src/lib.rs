@@ -21,6 +21,7 @@ mod matcher;
 mod merge;
 mod part;
 mod pipeline;
+mod prefixes;
 mod query;
 mod quota;
 mod request;
@@ -44,11 +45,15 @@ pub use document::{Document, Growth, Item, NEVER, Store, Visit};
 pub use edit::Edit;
 pub use error::Error;
 pub use hits::Hits;
+#[doc(hidden)]
+pub use index::together::SharedStore;
 pub use index::{Extent, Index};
 pub use info::{Summary, Survey};
 pub use marks::Change;
 pub use merge::{Answer, Merge};
 pub use pipeline::Table;
+#[doc(hidden)]
+pub use prefixes::Prefixes;
 pub use request::{Limits, Request};
 #[doc(hidden)]
 pub use round::Round;

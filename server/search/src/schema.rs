@@ -95,13 +95,23 @@ impl Schema {
             stopwords: Stopwords::English,
             fields: Vec::new(),
         };
+        let mut temporary_options = Vec::new();
         while !words.accept("SCHEMA") {
             let Some(option) = words.keyword() else { return invalid("No schema found") };
             if option == "SKIPINITIALSCAN" {
                 schema.skip_options.push(args.len() - words.0.len() - 1);
+            } else if option == "TEMPORARY" {
+                words.number::<u64>(&option)?;
+                let end = args.len() - words.0.len();
+                temporary_options.extend(end - 2..end);
             } else {
                 schema.parse_option(&option, &mut words)?;
             }
+        }
+        // No index expires here, and earlier releases could not read the option in a stored definition.
+        if !temporary_options.is_empty() {
+            let kept = args.iter().enumerate().filter(|(at, _)| temporary_options.binary_search(at).is_err());
+            return Self::parse(OwnedArgs::from_iter(kept.map(|(_, word)| word)).as_args());
         }
         if schema.prefixes.is_empty() {
             schema.prefixes.push(Vec::new());
@@ -140,8 +150,7 @@ impl Schema {
             // These save memory or time in Redis.
             "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" | "MAXTEXTFIELDS" => {}
             _ => {
-                let left_out =
-                    ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "INDEXALL"];
+                let left_out = ["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "INDEXALL"];
                 return Err(unexpected(option, &left_out));
             }
         }

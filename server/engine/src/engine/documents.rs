@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
-use nuthatch_search::{Document, Growth, Halt, Item, KeyType, NEVER, Schema, Store, Visit};
+use nuthatch_search::{Document, Growth, Halt, Item, KeyType, NEVER, Schema, SharedStore, Store, Visit};
 
 use super::Engine;
 use super::locked::Guard;
@@ -138,10 +138,23 @@ impl Store for Documents<'_> {
         now: u64,
         visit: Visit<'_>,
     ) -> Result<u64, Halt> {
+        self.scan_wanted(schema.key_type(), &|key| schema.covers(key), (slot, cursor), now, visit)
+    }
+}
+
+impl SharedStore for Documents<'_> {
+    fn scan_wanted(
+        &self,
+        key_type: KeyType,
+        wanted: &dyn Fn(&[u8]) -> bool,
+        (slot, cursor): (Slot, u64),
+        now: u64,
+        visit: Visit<'_>,
+    ) -> Result<u64, Halt> {
         let _step = work::Step::begin("building an index");
         Ok(self.lock(slot)?.scan(cursor, |entry| {
-            if schema.covers(entry.key()) {
-                view(entry, schema.key_type(), Timestamp(now), &mut |document| visit(entry.key(), document));
+            if wanted(entry.key()) {
+                view(entry, key_type, Timestamp(now), &mut |document| visit(entry.key(), document));
             }
         }))
     }

@@ -1,6 +1,6 @@
 //! Creates and drops search indexes, and refreshes them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
@@ -13,7 +13,7 @@ use super::documents::Documents;
 use crate::base::json_dialect::JsonDialect;
 use crate::format::foreign_search::ForeignSearch;
 use crate::format::rdb::file::LoadError;
-use crate::store::indexes::{List, has_own_marks, take_own_marks};
+use crate::store::indexes::{List, OwnMarks, has_own_marks, take_own_marks};
 use crate::store::meter::Hooks;
 use crate::value::json::Path;
 
@@ -86,12 +86,14 @@ impl Engine {
         let result = change(&mut definitions);
         let old = self.hash.indexes.list();
         let mut new = Vec::new();
+        let mut has_keys = BTreeMap::new();
         for (db, schema) in definitions.iter().filter(|(db, _)| *db < self.databases()) {
             let index = match find(&old, db, schema.name()).filter(|index| index.schema() == schema) {
                 Some(index) => Arc::clone(index),
                 None => {
                     let account = Arc::clone(self.hash.index_bytes(db));
-                    let has_keys = self.slots(db).any(|(_, slot)| slot.len() > 0);
+                    let has_keys =
+                        *has_keys.entry(db).or_insert_with(|| self.slots(db).any(|(_, slot)| slot.len() > 0));
                     let growth = if has_keys { growth } else { Growth::Following };
                     Arc::new(Index::new(
                         Arc::clone(schema),
@@ -170,11 +172,14 @@ impl Engine {
     }
 
     #[cold]
-    fn refresh_keys(&self, marks: usize) {
+    fn refresh_keys(&self, marks: OwnMarks) {
         // More than its own, in case another writer has found a part locked.
-        let mut left = 2 * marks.min(OWN_MARKS_MAX);
+        let mut left = 2 * marks.count.min(OWN_MARKS_MAX);
+        let list = self.hash.indexes.list();
+        // If the list has changed since, upkeep or a query applies the marks.
+        let marked = list.get(marks.first..=marks.last).unwrap_or_default();
         // Large documents are left to upkeep, which knows the limits.
-        self.refresh(Extent::Keys, &|_, _| false, &mut || {
+        self.refresh(marked, Extent::Keys, &|_, _| false, &mut || {
             left -= 1;
             left > 0
         });
@@ -225,17 +230,29 @@ impl Engine {
                 return true;
             }
         }
-        self.refresh(Extent::All, has_capacity, proceed)
+        let list = self.hash.indexes.list();
+        for of_database in list.chunk_by(|(one, _), (other, _)| one == other) {
+            let dirty = Vec::from_iter(
+                of_database.iter().map(|(_, index)| &**index).filter(|index| index.is_dirty()),
+            );
+            let documents = Documents::new(self, of_database[0].0, Timestamp(0), has_capacity);
+            let mut proceed = || if proceed() { Ok(()) } else { Err(Halt::Yield) };
+            if dirty.len() > 1 && Index::read_slots_together(&dirty, &documents, &mut proceed).is_err() {
+                return true;
+            }
+        }
+        self.refresh(&list, Extent::All, has_capacity, proceed)
     }
 
     fn refresh(
         &self,
+        indexes: &[(usize, Arc<Index>)],
         extent: Extent,
         has_capacity: &dyn Fn(usize, Growth) -> bool,
         proceed: &mut dyn FnMut() -> bool,
     ) -> bool {
         let mut proceed = || if proceed() { Ok(()) } else { Err(Halt::Yield) };
-        self.hash.indexes.list().iter().filter(|(_, index)| index.is_dirty()).any(|(db, index)| {
+        indexes.iter().filter(|(_, index)| index.is_dirty()).any(|(db, index)| {
             let documents = Documents::new(self, *db, Timestamp(0), has_capacity);
             index.refresh(extent, &documents, &mut proceed).is_err()
         })

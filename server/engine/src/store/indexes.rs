@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use nuthatch_search::{Change, Index, KeyType};
+use nuthatch_search::{Change, Index, KeyType, Prefixes};
 use parking_lot::RwLock;
 
 use super::entry::{Entry, ValueRef};
@@ -16,34 +16,54 @@ use crate::value::{Collection, Hash};
 pub(crate) type List = Arc<[(usize, Arc<Index>)]>;
 
 thread_local! {
-    /// How many marks this thread has made since its last refresh.
-    static OWN_MARKS: Cell<usize> = const { Cell::new(0) };
+    static OWN_MARKS: Cell<OwnMarks> = const { Cell::new(OwnMarks::NONE) };
+}
+
+/// The marks that a thread has made since its last refresh.
+#[derive(Clone, Copy)]
+pub(crate) struct OwnMarks {
+    pub(crate) count: usize,
+    /// The first and the last position in the [`List`] that has one.
+    pub(crate) first: usize,
+    pub(crate) last: usize,
+}
+
+impl OwnMarks {
+    const NONE: Self = Self { count: 0, first: usize::MAX, last: 0 };
 }
 
 /// Its lock is taken under those of slots.
 #[derive(Default)]
-pub(crate) struct Indexes(RwLock<List>);
+pub(crate) struct Indexes(RwLock<(List, Prefixes)>);
 
 impl Indexes {
     pub(crate) fn list(&self) -> List {
-        Arc::clone(&self.0.read())
+        Arc::clone(&self.0.read().0)
     }
 
     pub(crate) fn set(&self, list: List) {
-        *self.0.write() = list;
+        let prefixes = Prefixes::new(list.iter().map(|(db, index)| (*db, &**index.schema())));
+        *self.0.write() = (list, prefixes);
     }
 
     pub(super) fn mark(&self, at: Place, key_type: KeyType, key: &[u8], change: Change) {
-        for (db, index) in self.0.read().iter() {
-            if *db == at.db && index.schema().key_type() == key_type && index.schema().covers(key) {
+        let (list, prefixes) = &*self.0.read();
+        for position in prefixes.covering(at.db, key) {
+            let (_, index) = &list[position];
+            if index.schema().key_type() == key_type {
                 index.mark(at.slot, key, change);
-                OWN_MARKS.set(OWN_MARKS.get().saturating_add(1));
+                let OwnMarks { count, first, last } = OWN_MARKS.get();
+                OWN_MARKS.set(OwnMarks {
+                    count: count.saturating_add(1),
+                    first: first.min(position),
+                    last: last.max(position),
+                });
             }
         }
     }
 
     pub(super) fn mark_slot(&self, at: Place) {
-        for (_, index) in self.0.read().iter().filter(|(db, _)| *db == at.db) {
+        for (_, index) in self.0.read().0.iter().filter(|(db, _)| *db == at.db) {
             index.mark_slot(at.slot);
         }
     }
@@ -51,11 +71,11 @@ impl Indexes {
 
 #[inline]
 pub(crate) fn has_own_marks() -> bool {
-    OWN_MARKS.get() > 0
+    OWN_MARKS.get().count > 0
 }
 
-pub(crate) fn take_own_marks() -> usize {
-    OWN_MARKS.take()
+pub(crate) fn take_own_marks() -> OwnMarks {
+    OWN_MARKS.replace(OwnMarks::NONE)
 }
 
 /// `None` for a value that no index covers.

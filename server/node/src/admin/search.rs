@@ -33,21 +33,57 @@ pub(crate) fn prepare(
     args: Args<'_>,
     sender: Sender,
 ) -> Result<Task, String> {
-    let (task, schemas) = parse(node, session.db, spec, args).map_err(|error| error.to_string())?;
-    let Some(login) = session.auth.restrictions() else { return Ok(task) };
-    let writes = matches!(task, Task::DropWithDocuments(_));
+    // The parser's errors describe the index, so they are only for its users.
+    check_access(node, session, spec, args, sender, || named_indexes(node, session.db, spec, args))?;
+    let (task, subjects) = parse(node, session.db, spec, args).map_err(|error| error.to_string())?;
+    // A new index has no name to look up, and an alias may have moved since.
+    check_access(node, session, spec, args, sender, || subjects)?;
+    Ok(task)
+}
+
+fn check_access(
+    node: &Node,
+    session: &Session,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    sender: Sender,
+    subjects: impl FnOnce() -> Subjects,
+) -> Result<(), String> {
+    use KeyspaceCommand as C;
+    let Some(login) = session.auth.restrictions() else { return Ok(()) };
+    let changes_index = matches!(
+        spec.handler,
+        Handler::Keyspace(C::FtAlter | C::FtDropIndex | C::FtAliasAdd | C::FtAliasUpdate | C::FtAliasDel)
+    );
     let is_permitted = |schema: &Arc<Schema>| {
-        may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), writes)
+        may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), changes_index)
     };
-    if schemas.iter().flatten().all(is_permitted) {
-        return Ok(task);
+    if subjects().iter().flatten().all(is_permitted) {
+        return Ok(());
     }
-    let position = if matches!(task, Task::ReadCursor(..) | Task::DeleteCursor(_)) { 2 } else { 1 };
+    let is_cursor = matches!(spec.handler, Handler::Keyspace(C::FtCursorRead | C::FtCursorDel));
+    let position = if is_cursor { 2 } else { 1 };
     audit::denial(node, session, spec, args, Violation::Other(Denial::Key(position)), sender);
     Err(format!(
         "NOPERM User {} has no permissions to access all keys under the index's prefixes",
         login.name()
     ))
+}
+
+/// The existing indexes that the arguments name.
+fn named_indexes(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Subjects {
+    use KeyspaceCommand as C;
+    let at = |position| Some(Arc::clone(node.engine.index(db, args.get(position)?)?.schema()));
+    let is_any = |commands: [C; 2]| commands.map(Handler::Keyspace).contains(&spec.handler);
+    if is_any([C::FtList, C::FtCreate]) {
+        [None, None]
+    } else if is_any([C::FtCursorRead, C::FtCursorDel]) {
+        [at(2), None]
+    } else if is_any([C::FtAliasAdd, C::FtAliasUpdate]) {
+        [at(1), at(2)]
+    } else {
+        [at(1), None]
+    }
 }
 
 /// The indexes that a request is about. Moving an alias concerns two.
