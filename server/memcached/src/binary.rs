@@ -5,6 +5,7 @@ use nuthatch_proto::internal::item::{Kind, Options, Status};
 use crate::VERSION;
 use crate::queue::{Answer, Error, Style};
 use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Login, Requests};
+use crate::stats::Recognized;
 use crate::words::Words;
 
 pub(crate) const REQUEST_MAGIC: u8 = 0x80;
@@ -122,7 +123,9 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let head_len = HEADER_LEN + extras_len + key_len;
     let (extras, key) = input.get(HEADER_LEN..head_len)?.split_at(extras_len);
     let value = input[head_len..].get(..value_len);
-    if command == Command::Login {
+    // As memcached without SASL, a server without passwords goes on after any login.
+    let ignores_login = command == Command::Login && requests.host.recognize(b"", b"") == Recognized::Nothing;
+    if command == Command::Login && !ignores_login {
         requests.session.login = Login::Required;
     }
     match command {
@@ -145,6 +148,11 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
                 return Some(head_len);
             }
             requests.item(ItemRequest { data: value?, ..request }, style, b"");
+        }
+        Command::Login if ignores_login => {
+            requests.done(style);
+            requests.skip(value_len);
+            return Some(head_len);
         }
         Command::Login if key == b"PLAIN" && value_len <= LOGIN_MAX => {
             // The first part is the identity to act as.

@@ -193,6 +193,7 @@ impl Replies {
             (Style::End, Answer::Error(error)) => text::write_error(error, out),
             (Style::End, _) => out.extend_from_slice(b"END\r\n"),
             (Style::Line(success), _) => text::write_line(entry.action, success, answer, out),
+            (Style::Silent, Answer::Error(Error::WrongPassword)) => {}
             (Style::Silent, Answer::Error(error)) => {
                 host.count(Counter::SilencedErrors);
                 // A reset after each failed store would turn the misses of an outage into errors.

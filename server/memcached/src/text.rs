@@ -198,7 +198,7 @@ fn is_login(
     mut words: Words<'_>,
     rest: &[u8],
     is_first_request: bool,
-    requests: &Requests<'_>,
+    requests: &mut Requests<'_>,
 ) -> Option<bool> {
     let [key, flags, expiry, len, noreply] = [(); 5].map(|()| words.next().unwrap_or_default());
     let Some(len @ 0..=LOGIN_MAX) = words::data_len(len) else { return Some(false) };
@@ -211,7 +211,14 @@ fn is_login(
         Recognized::Nothing => false,
         Recognized::OtherUsers => key == LOGIN_KEY && has_usual_form,
         Recognized::User => key == LOGIN_KEY,
-        Recognized::WrongPassword => key == LOGIN_KEY || (has_usual_form && !password.contains(&b' ')),
+        Recognized::WrongPassword if key == LOGIN_KEY || (has_usual_form && !password.contains(&b' ')) => {
+            true
+        }
+        Recognized::WrongPassword => {
+            // The right password would have logged in, so the server must record this attempt, although the item is stored.
+            requests.log_in(&data[..space], password, Style::Silent);
+            false
+        }
         Recognized::Password => true,
     })
 }

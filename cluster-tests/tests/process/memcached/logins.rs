@@ -39,6 +39,22 @@ fn a_login_counts_on_a_port_that_needs_none() {
     assert_eq!(set(client, "later", "cache hit"), "STORED");
     connect(&server).talk(&[("set timed 0 99 9\r\ncache hit", "STORED")]);
     assert_eq!(server.run("EXISTS first later timed"), "3");
+    // The right password would have made a login of `first` and `timed`.
+    assert_eq!(server.number("acl_access_denied_auth"), 3 + 2);
+}
+
+#[test]
+fn a_server_without_passwords_goes_on_after_a_binary_login() {
+    simulate!();
+    let server = start(Kind::Standalone, "");
+    let sasl = [&[0x80, 0x21, 0, 5][..], &[0; 7], &[13], &[0; 12], b"PLAIN\0cache\0x"].concat();
+    let [flush, quit] = [0x08, 0x07].map(|opcode| [&[0x80, opcode][..], &[0; 22]].concat());
+    server.ok("SET k v");
+    let mut binary = socket(&server, "memcached-port");
+    binary.write_all(&[sasl, flush, quit].concat()).unwrap();
+    let mut replies = Vec::new();
+    binary.read_to_end(&mut replies).unwrap();
+    assert_eq!((&replies[6..8], &*server.run("DBSIZE")), (&[0, 0][..], "0"));
 }
 
 #[test]
