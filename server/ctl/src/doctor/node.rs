@@ -199,6 +199,13 @@ pub(super) const NODE: &[Check<Node>] = &[
         |node| node.info.is("master_link_status", "down"),
     ),
     check(
+        "cross-slot-refusals",
+        Warning,
+        "Requests of a proxy port were refused because they span hash slots. An application may hide the error and serve stale data.",
+        "Use `cluster-layout single` for that application, or give its keys one hash tag. The node's log names the command; `CONFIG RESETSTAT` clears the count.",
+        |node| node.info.number::<u64>("proxy_cross_slot_refusals").is_some_and(|count| count > 0),
+    ),
+    check(
         "debug-enabled",
         Warning,
         "Remote clients may run DEBUG, which can crash the node.",

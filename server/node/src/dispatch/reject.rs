@@ -13,6 +13,7 @@ use crate::state::deferral::Flow;
 use crate::state::role::{LOADING, NO_CURRENT_DATA, READ_ONLY};
 use crate::state::session::Session;
 use crate::telemetry::counters;
+use crate::telemetry::totals::Total;
 
 const SPLIT_HINT: &str = ", or set proxy-split-transactions if the transaction need not be atomic";
 
@@ -42,6 +43,7 @@ pub(super) fn answer(
     } else if matches!(refusal, Refusal::Redirect(_)) && thread.node.is_plain(&session.client) {
         refusal = Refusal::Role(NO_CURRENT_DATA);
     }
+    count_cross_slot(session, &refusal, spec);
     let flow = if matches!(refusal, Refusal::NoLease { .. }) { Flow::Close } else { Flow::Done };
     session.last_command = spec.map_or(NO_COMMAND, counters::place);
     let is_exec = spec.is_some_and(|spec| spec.handler == Handler::Transaction(TransactionCommand::Exec));
@@ -70,4 +72,30 @@ pub(super) fn answer(
     reply.error_bytes(&text);
     account::refused(thread, spec, &text);
     flow
+}
+
+/// Counts and logs a refusal that a standalone server would not give a proxy port's client. Applications often hide the error.
+#[cold]
+pub(super) fn count_cross_slot(session: &Session, refusal: &Refusal, spec: Option<&CommandSpec>) {
+    let is_of_proxy_port = session.proxy.is_some() || session.client.forwarded.is_some();
+    let needs_several_slots = matches!(
+        refusal,
+        Refusal::NeedsOneSlot(_)
+            | Refusal::NeedsAllShards
+            | Refusal::ScriptCrossesSlots
+            | Refusal::ScriptKeyNotLocal
+    );
+    if !(is_of_proxy_port && needs_several_slots) {
+        return;
+    }
+    let total = Total::CrossSlotRefusals.increment();
+    // Often at first, and without flooding the log.
+    if total.is_power_of_two() {
+        tracing::warn!(
+            command = spec.map(|spec| spec.name),
+            user = session.auth.user_name(),
+            total,
+            "Refused a request of a proxy port that spans hash slots. Its application may need cluster-layout single"
+        );
+    }
 }

@@ -33,6 +33,8 @@ pub(crate) enum Total {
     SlowestMicroseconds,
     /// The longest step of background work on an IO thread.
     LongestStepMicroseconds,
+    /// Requests of a proxy port's clients that needed more than one slot.
+    CrossSlotRefusals,
     /// Commands from a primary that failed here.
     UnexpectedErrors,
     /// Client certificates that name no enabled user.
@@ -46,6 +48,11 @@ static TOTALS: [AtomicU64; COUNT] = [const { AtomicU64::new(0) }; COUNT];
 impl Total {
     pub(crate) fn add(self, amount: u64) {
         TOTALS[self as usize].fetch_add(amount, Relaxed);
+    }
+
+    /// Adds one, and returns the sum.
+    pub(crate) fn increment(self) -> u64 {
+        TOTALS[self as usize].fetch_add(1, Relaxed) + 1
     }
 
     pub(crate) fn raise_to(self, value: u64) {

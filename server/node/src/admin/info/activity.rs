@@ -52,6 +52,7 @@ pub(super) fn stats(page: &mut Page, source: &Source<'_>) {
         ("proxy_uncertain", &sums.proxy_uncertain),
         ("proxy_recovered", &sums.proxy_recovered),
         ("proxy_resent", &sums.proxy_resent),
+        ("proxy_cross_slot_refusals", &Total::CrossSlotRefusals.get()),
         ("sync_bytes", &source.node.effects.feed.resent()),
         ("expired_keys", &sums.expired_keys),
         ("expired_keys_active", &Total::ActivelyExpiredKeys.get()),

@@ -112,7 +112,10 @@ impl Host for Commands<'_, '_> {
         self.rules.was_redirected |=
             matches!(outcome, Err(Refusal::Redirect(_))) || account::is_redirection(writer.since(begin));
         match outcome {
-            Err(refusal) => return Err(self.reject(Some(spec), refusal.into())),
+            Err(refusal) => {
+                crate::dispatch::reject::count_cross_slot(self.batch.session, &refusal, Some(spec));
+                return Err(self.reject(Some(spec), refusal.into()));
+            }
             Ok(Flow::Retry) if headroom::must_restart() => {
                 return Err(NotRun::Rejected(Rejected(nested::NO_MEMORY.into())));
             }

@@ -136,6 +136,7 @@ const METRICS: &[(&str, &str)] = &[
     ("nuthatch_proxy_uncertain_total", "proxy_uncertain"),
     ("nuthatch_proxy_recovered_total", "proxy_recovered"),
     ("nuthatch_proxy_resent_total", "proxy_resent"),
+    ("nuthatch_proxy_cross_slot_refusals_total", "proxy_cross_slot_refusals"),
     ("nuthatch_stale_reads_redirected_total", "stale_reads_redirected"),
     ("nuthatch_cpu_queued_batches_total", "cpu_queued_batches"),
     ("nuthatch_io_thread_moved_connections_total", "io_thread_moved_connections"),
