@@ -36,6 +36,8 @@ mod script;
 mod snapshot;
 mod statistics;
 mod subscription;
+#[cfg(feature = "flags")]
+mod tool_address;
 mod topology;
 mod trace;
 
@@ -72,6 +74,9 @@ pub use script::Script;
 pub use snapshot::Snapshot;
 pub use statistics::Statistics;
 pub use subscription::{Event, Message, Subscription};
+#[cfg(feature = "flags")]
+#[doc(hidden)]
+pub use tool_address::ToolAddress;
 
 /// What [`Builder::tls`] needs.
 pub mod tls {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::tool_address::ToolAddress;
 use crate::{Builder, Client, tls};
 
 /// How a tool logs in. Flatten it into the tool's clap arguments.
@@ -32,8 +33,24 @@ impl Login {
 
     /// A builder for that server. Reads the TLS files.
     pub fn builder(&self, address: &str) -> Result<Builder, tls::Error> {
-        let mut builder =
-            Client::builder([address]).tls(self.tls.connector()?).password_from_env("REDISCLI_AUTH");
+        self.complete(Client::builder([address]))
+    }
+
+    /// A builder for the server at `address`, with any login and TLS settings of `given`. Flags override them.
+    #[doc(hidden)]
+    pub fn builder_like(&self, given: &ToolAddress, address: &str) -> Result<Builder, tls::Error> {
+        let mut builder = given.builder.clone();
+        builder.options.seeds = vec![address.into()];
+        self.complete(builder)
+    }
+
+    fn complete(&self, mut builder: Builder) -> Result<Builder, tls::Error> {
+        if let Some(connector) = self.tls.connector()? {
+            builder = builder.tls(connector);
+        }
+        if builder.options.password.is_none() {
+            builder = builder.password_from_env("REDISCLI_AUTH");
+        }
         if let Some(user) = &self.user {
             builder = builder.username(user);
         }

@@ -189,7 +189,9 @@ impl Job<'_> {
 /// Whether a failover, a restart or the end of a migration can resolve the error.
 fn is_transient(error: &Error) -> bool {
     if let Error::Node(error) = error {
-        let permanent = ["WRONGPASS", "NOAUTH", "NOPERM", "DENIED", "ERR unknown", "ERR Unrecognized"];
+        let on_proxy_port = "ERR This command is not available";
+        let permanent =
+            ["WRONGPASS", "NOAUTH", "NOPERM", "DENIED", "ERR unknown", "ERR Unrecognized", on_proxy_port];
         return !matches!(error.kind(), ErrorKind::Handshake(text) | ErrorKind::Server(text)
             if permanent.iter().any(|start| text.starts_with(start)));
     }

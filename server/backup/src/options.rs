@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use nuthatch_client::{Builder, Client, ErrorKind, Login};
+use nuthatch_client::{Builder, Client, ErrorKind, Login, ToolAddress};
 use tokio::runtime::Handle;
 
 use crate::error::Error;
@@ -14,9 +14,9 @@ const NO_MAJORITY: &str = "cluster_metadata_majority:missing";
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Options {
-    /// A standalone server, or any node of the cluster
+    /// A standalone server, or any node of the cluster; a `redis://` URL works too. Without --flush, the default is 127.0.0.1:6379
     #[arg(value_name = "HOST:PORT")]
-    pub(crate) address: String,
+    address: ToolAddress,
     #[command(flatten)]
     pub(crate) login: Login,
     /// How many files to transfer at a time
@@ -31,26 +31,39 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(crate) fn address(&self) -> &str {
+        self.address.as_str()
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout.into())
     }
 
     pub(crate) fn client(&self) -> Result<Builder, Error> {
         let timeout = self.timeout();
-        let builder = self.login.builder(&self.address)?;
+        let builder = self.login.builder_like(&self.address, self.address())?;
         Ok(builder.deadline(timeout).stall_timeout(timeout).connect_timeout(timeout / 3))
     }
 
-    /// Adds the cause and the remedy to an error if the cluster has lost its majority.
+    /// Adds the cause and the remedy to an error if the cluster has lost its majority, or the port is a Sentinel port.
     pub(crate) fn explain(&self, error: Error, runtime: &Handle) -> Error {
-        let ask = async || {
+        let ask = async |command: &[&str]| {
             let client = self.client().ok()?.direct().deadline(DIAGNOSIS_TIMEOUT).connect().await.ok()?;
-            client.command_at(&self.address, &["CLUSTER", "INFO"]).await.ok()
+            client.command_at(self.address(), command).await.ok()
         };
         let lacks_majority = || {
-            let info = runtime.block_on(ask());
+            let info = runtime.block_on(ask(&["CLUSTER", "INFO"]));
             info.is_some_and(|info| info.as_text().is_some_and(|text| text.contains(NO_MAJORITY)))
         };
+        let is_sentinel = || {
+            let info = runtime.block_on(ask(&["INFO", "server"]));
+            info.is_some_and(|info| info.as_text().is_some_and(|text| text.contains("_mode:sentinel")))
+        };
+        if matches!(&error, Error::Node(cause) if cause.to_string().starts_with("ERR unknown"))
+            && is_sentinel()
+        {
+            return Error::SentinelPort(self.address().to_owned());
+        }
         let is_from_cluster = matches!(
             error,
             Error::Connect { .. }
@@ -64,11 +77,11 @@ impl Options {
 
     pub(crate) fn connect(&self, runtime: &Handle) -> Result<Client, Error> {
         runtime.block_on(self.client()?.connect()).map_err(|source| {
-            let address = self.address.clone();
+            let address = self.address().to_owned();
             if matches!(source.kind(), ErrorKind::Handshake(text) if text.starts_with("NOAUTH")) {
                 return Error::PasswordRequired(address);
             }
-            Error::Connect { address, source }
+            Error::Connect { address, source: ToolAddress::explain(source) }
         })
     }
 }

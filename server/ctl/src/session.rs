@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use nuthatch_client::{Builder, Client, ErrorKind, Frame, Login};
+use nuthatch_client::{Builder, Client, ErrorKind, Frame, Login, ToolAddress};
 
 use crate::Error;
 
@@ -15,9 +15,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// Any node of the cluster; `-h HOST -p PORT` works too
-    #[arg(value_name = "HOST:PORT", value_parser = address)]
-    pub(crate) address: String,
+    /// Any node of the cluster; a `redis://` URL or `-h HOST -p PORT` works too. Commands that can be undone default to 127.0.0.1:6379
+    #[arg(value_name = "HOST:PORT")]
+    address: ToolAddress,
     #[command(flatten)]
     login: Login,
 }
@@ -48,12 +48,6 @@ impl std::fmt::Debug for PeerLogin {
     }
 }
 
-pub(crate) fn address(text: &str) -> Result<String, &'static str> {
-    let is_valid =
-        text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-    is_valid.then(|| text.to_owned()).ok_or("expected a host and a port, such as 127.0.0.1:7001")
-}
-
 pub(crate) struct Session {
     /// For commands that are answered at once.
     pub(crate) reads: Client,
@@ -67,12 +61,14 @@ pub(crate) struct Session {
 
 impl Target {
     pub(crate) async fn connect(&self) -> Result<Session, Error> {
-        self.open(&self.address, self.login.builder(&self.address)?, "").await
+        let address = self.address.as_str();
+        self.open(address, self.login.builder_like(&self.address, address)?, "").await
     }
 
     /// Connects to another cluster with the same TLS flags.
     pub(crate) async fn connect_peer(&self, address: &str, login: &PeerLogin) -> Result<Session, Error> {
-        let mut builder = self.login.builder(address)?.password_from_env("NUTHATCH_PEER_AUTH");
+        let mut builder =
+            self.login.builder_like(&self.address, address)?.password_from_env("NUTHATCH_PEER_AUTH");
         if let Some(user) = &login.peer_user {
             builder = builder.username(user);
         }
@@ -88,13 +84,16 @@ impl Target {
         let connect = async |timeout| {
             let connected = builder.clone().deadline(timeout).stall_timeout(timeout).connect().await;
             let address = address.to_owned();
-            connected.map_err(|error| Error::Connect { address, reason: reason(&error, login_hint) })
+            connected.map_err(|error| Error::Connect {
+                address,
+                reason: reason(&ToolAddress::explain(error), login_hint),
+            })
         };
         Ok(Session {
             reads: connect(READ_TIMEOUT).await?,
             changes: connect(CHANGE_TIMEOUT).await?,
             seed: address.to_owned(),
-            is_tls: self.login.is_tls(),
+            is_tls: self.login.is_tls() || self.address.is_tls(),
             contacts: RefCell::new([address.to_owned()].into()),
         })
     }

@@ -49,9 +49,9 @@ impl<'a> Target<'a> {
         if !unassigned.is_empty() {
             return Err(Error::Unassigned(unassigned.abbreviated()));
         }
-        let ask = |command: &[&str]| runtime.block_on(client.command_at(&options.address, command));
+        let ask = |command: &[&str]| runtime.block_on(client.command_at(options.address(), command));
         if !client.is_cluster() && first_text(&ask(&["ROLE"])?) == Some("slave") {
-            return Err(Error::TargetIsReplica(options.address.clone()));
+            return Err(Error::TargetIsReplica(options.address().to_owned()));
         }
         // Only a key that has expired on every clock is skipped here. Its owner decides about the others.
         let time = |node: &String| {
@@ -137,7 +137,7 @@ impl<'a> Target<'a> {
 
     pub(super) fn on_one_primary(&self, db: usize, command: &[&[u8]]) -> Result<Frame, Error> {
         let client = self.client(db)?;
-        let primary = client.owner(Slot::of_key(b"")).unwrap_or_else(|| self.options.address.clone());
+        let primary = client.owner(Slot::of_key(b"")).unwrap_or_else(|| self.options.address().to_owned());
         Ok(self.runtime.block_on(client.command_at(&primary, command))?)
     }
 

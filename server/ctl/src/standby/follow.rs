@@ -25,8 +25,8 @@ const ERROR_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct Arguments {
     #[command(flatten)]
     target: Target,
-    /// HOST:PORT of any node of the cluster to copy
-    #[arg(value_parser = session::address)]
+    /// HOST:PORT or URL of any node of the cluster to copy
+    #[arg(value_parser = active_address)]
     active: String,
     #[command(flatten)]
     peer: PeerLogin,
@@ -135,6 +135,14 @@ fn has_keys(shard: &Shard) -> bool {
 
 fn has_libraries(shard: &Shard) -> bool {
     shard.primary.info.number::<u64>("number_of_libraries") > Some(0)
+}
+
+fn active_address(text: &str) -> Result<String, String> {
+    let address = nuthatch_client::ToolAddress::parse(text)?;
+    if address.has_login() {
+        return Err("give its login with --peer-user and --peer-password".to_owned());
+    }
+    Ok(address.as_str().to_owned())
 }
 
 /// Scripts pass `--yes` to every subcommand, so it is no decision to replace data by nothing.
