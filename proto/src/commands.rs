@@ -29,6 +29,7 @@ mod lookup;
 mod markdown;
 mod module;
 mod monitoring;
+mod peer_names;
 mod pubsub;
 mod replication;
 pub mod reply;
@@ -53,6 +54,7 @@ pub(crate) use lookup::position;
 pub use lookup::{commands, lookup};
 pub use markdown::markdown;
 pub use module::{MODULES, Module};
+pub use peer_names::{is_peer_name, peer_names};
 pub use routing::{Merge, Routing, Targets};
 
 /// The group a command belongs to in the documentation.

@@ -4,7 +4,7 @@
 
 use std::{fmt, iter};
 
-use nuthatch_proto::internal::command_table::{Acl, CommandSpec, Handler, commands, lookup};
+use nuthatch_proto::internal::command_table::{Acl, CommandSpec, Handler, commands, is_peer_name, lookup};
 use nuthatch_proto::resp::Args;
 
 use crate::{Dialect, RuleError, push_bounded, sentinel};
@@ -97,7 +97,7 @@ impl Commands {
         let is_redundant = allow && self.is_all() && !is_sentinel;
         let compiled = if is_sentinel { self.sentinel.apply(allow, name) } else { self.compile(allow, name) };
         match compiled {
-            Err(RuleError::UnknownCommand) if UNIMPLEMENTED.contains(&name) => {}
+            Err(RuleError::UnknownCommand) if UNIMPLEMENTED.contains(&name) || is_peer_name(name) => {}
             compiled => compiled?,
         }
         if is_redundant && dialect == Dialect::Redis70 {
@@ -108,6 +108,14 @@ impl Commands {
         };
         self.rules.retain(|(_, earlier)| !is_overridden(earlier));
         push_bounded(&mut self.rules, (allow, name.to_owned()))
+    }
+
+    /// The rules on what only Redis or Valkey has. They are kept, and apply once a release adds the command.
+    pub(crate) fn ignored_rules(&self) -> impl Iterator<Item = &str> {
+        let is_unknown =
+            |name: &&str| Self::new(false).compile(false, name) == Err(RuleError::UnknownCommand);
+        let is_listed = |name: &&str| UNIMPLEMENTED.contains(name) || is_peer_name(name);
+        self.rules.iter().map(|(_, name)| name.as_str()).filter(is_listed).filter(is_unknown)
     }
 
     fn compile(&mut self, allow: bool, name: &str) -> Result<(), RuleError> {

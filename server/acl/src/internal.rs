@@ -2,4 +2,4 @@
 
 pub use crate::commands::{commands_in, full_name};
 pub use crate::denial::{denial_message, denied_object, explain_denial};
-pub use crate::user::{check, check_in, may_access_prefixes, may_read_keys_of};
+pub use crate::user::{check, check_in, ignored_rules, may_access_prefixes, may_read_keys_of};

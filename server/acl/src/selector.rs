@@ -15,7 +15,7 @@ use crate::{Denial, Options, RuleError, Violation, is_separator, push_bounded, r
 /// One set of permissions. A request is allowed if one selector of its user allows all of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selector {
-    commands: Commands,
+    pub(crate) commands: Commands,
     keys: Vec<(Access, Pattern)>,
     channels: Vec<Pattern>,
     pub(crate) databases: Databases,

@@ -269,6 +269,11 @@ pub fn may_access_prefixes(
     })
 }
 
+/// The commands and categories in the user's rules that this server lacks.
+pub fn ignored_rules(user: &User) -> impl Iterator<Item = &str> {
+    iter::once(&user.root).chain(&user.selectors).flat_map(|selector| selector.commands.ignored_rules())
+}
+
 /// Whether it has read access to all keys that a request names, whoever may run that request.
 pub fn may_read_keys_of(user: &User, spec: &CommandSpec, args: Args<'_>) -> bool {
     let check = |position, _| {

@@ -42,7 +42,7 @@ impl fmt::Display for Place {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// There is no such option.
-    #[error("{place}: unknown option '{name}'; see `nuthatch server --help`")]
+    #[error("{place}: unknown option '{name}'; {}", crate::options::advice_for_unknown(name))]
     Unknown {
         /// Its name.
         name: String,

@@ -4,7 +4,18 @@ use nuthatch_engine::internal::Eviction;
 
 use crate::databases::MemoryRules;
 pub use crate::memory::{CgroupUsage, MemoryLimit, ProcessMemory, Reading};
-use crate::{Config, SetError, SystemMemory, options};
+use crate::{Config, ConfigError, Request, SetError, SystemMemory, options};
+
+/// What a node was started as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    /// `nuthatch server`.
+    Server,
+    /// `redis-server` or `valkey-server`.
+    RedisServer,
+    /// A child process of `nuthatch dev`.
+    DevNode,
+}
 
 #[doc(hidden)]
 impl MemoryRules {
@@ -39,6 +50,32 @@ impl MemoryRules {
 
 #[doc(hidden)]
 impl Config {
+    /// [`Self::from_arguments`] for that program.
+    pub fn from_arguments_of(program: Program, arguments: &[String]) -> Result<Request, ConfigError> {
+        let mut errors = Vec::new();
+        match Self::load(program, arguments, |name| std::env::var_os(name), &mut errors) {
+            Some(request) if errors.is_empty() => Ok(request),
+            Some(_) | None => Err(errors.swap_remove(0)),
+        }
+    }
+
+    /// What the node was started as.
+    pub fn program(&self) -> Program {
+        self.program
+    }
+
+    /// What of a configuration for Redis or Valkey does not apply, apart from [`Self::without_effect`].
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.adaptations.clone();
+        for (name, user) in &self.declared.users {
+            let ignored = Vec::from_iter(nuthatch_acl::internal::ignored_rules(user)).join(", ");
+            if !ignored.is_empty() {
+                warnings.push(format!("user '{name}' has rules for what this server lacks: {ignored}"));
+            }
+        }
+        warnings
+    }
+
     /// Refuses a client's change that takes the reservations further beyond `memory-limit`.
     ///
     /// [`Self::set`] reports all other errors. It omits this check, because it also applies what a cluster has stored.

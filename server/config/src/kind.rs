@@ -66,18 +66,19 @@ pub(crate) enum Kind {
     Title,
 }
 
-/// Bytes in a text like `64mb`: `k`, `m`, `g` are powers of 1000, `kb`, `mb`, `gb` powers of 1024.
+/// Bytes in a text like `64mb`: `k`, `m`, `g` are powers of 1000, `kb`, `mb`, `gb` powers of 1024,
+/// as are Kubernetes's `Ki`, `Mi` and `Gi`.
 pub fn parse_memory(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let factor = match &text[digits.len()..] {
         "" | "b" => 1,
         "k" => 1000,
-        "kb" => 1 << 10,
+        "kb" | "ki" | "kib" => 1 << 10,
         "m" => 1_000_000,
-        "mb" => 1 << 20,
+        "mb" | "mi" | "mib" => 1 << 20,
         "g" => 1_000_000_000,
-        "gb" => 1 << 30,
+        "gb" | "gi" | "gib" => 1 << 30,
         _ => return None,
     };
     // Rust would take a sign here.

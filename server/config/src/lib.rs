@@ -8,6 +8,7 @@ mod acl;
 mod classes;
 mod databases;
 mod error;
+mod foreign;
 #[doc(hidden)]
 pub mod internal;
 mod kind;
@@ -43,6 +44,7 @@ pub use self::acl::{AclSettings, Declared, PerUser, read_acl_file};
 pub use self::databases::{DatabaseRules, MemoryRules};
 pub use self::error::ConfigError;
 pub use self::error::SetError;
+use self::internal::Program;
 pub use self::kind::parse_memory;
 pub use self::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
 pub use self::memory::{DefragSettings, SystemMemory};
@@ -79,6 +81,9 @@ pub struct Config {
     /// What CONFIG REWRITE last wrote in place of the node's own values.
     rewritten: Mutex<Vec<(OptionId, String)>>,
     declared: Declared,
+    program: Program,
+    /// About the lines that were adapted or skipped.
+    adaptations: Vec<String>,
     /// The secrets that came from their own files or the environment.
     external: Vec<OptionId>,
     settings: ArcSwap<Settings>,
@@ -89,17 +94,13 @@ pub struct Config {
 impl Config {
     /// Reads the arguments of `nuthatch server`, the files they name, and secrets from the environment.
     pub fn from_arguments(arguments: &[String]) -> Result<Request, ConfigError> {
-        let mut errors = Vec::new();
-        match Self::load(arguments, |name| std::env::var_os(name), &mut errors) {
-            Some(request) if errors.is_empty() => Ok(request),
-            Some(_) | None => Err(errors.swap_remove(0)),
-        }
+        Self::from_arguments_of(Program::Server, arguments)
     }
 
     /// Like [`Self::from_arguments`], but goes on after an error. The configuration has the lines that are valid.
     pub fn check(arguments: &[String]) -> (Option<Self>, Vec<ConfigError>) {
         let mut errors = Vec::new();
-        match Self::load(arguments, |name| std::env::var_os(name), &mut errors) {
+        match Self::load(Program::Server, arguments, |name| std::env::var_os(name), &mut errors) {
             Some(Request::Run(config)) => (Some(*config), errors),
             Some(Request::Version | Request::Help) | None => (None, errors),
         }
@@ -107,16 +108,18 @@ impl Config {
 
     /// Returns `None` only after adding an error.
     fn load(
+        program: Program,
         arguments: &[String],
         environment: impl Fn(&str) -> Option<OsString>,
         errors: &mut Vec<ConfigError>,
     ) -> Option<Request> {
-        let asked = source::from_arguments(arguments, errors);
-        let (file, lines) = match asked.map_err(|error| errors.push(error)).ok()? {
+        let asked = source::from_arguments(program, arguments, errors);
+        let (file, mut lines) = match asked.map_err(|error| errors.push(error)).ok()? {
             source::Asked::Version => return Some(Request::Version),
             source::Asked::Help => return Some(Request::Help),
             source::Asked::Run { file, lines } => (file, lines),
         };
+        let adaptations = foreign::adapt(&mut lines);
         let mut values = Values::default();
         errors.extend(lines.iter().filter_map(|line| values.apply(line).err()));
         values.apply_proxy_only_defaults();
@@ -138,6 +141,8 @@ impl Config {
             values: Mutex::new(values),
             rewritten: Mutex::default(),
             declared,
+            program,
+            adaptations,
             external,
             settings,
             memory_rules,

@@ -194,6 +194,23 @@ pub(crate) fn find(name: &str) -> Option<OptionId> {
     all().find(|id| is(id.spec().name) || id.spec().alias.is_some_and(is))
 }
 
+/// What to do about a name that is no option.
+pub(crate) fn advice_for_unknown(name: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    if name == "sentinel" {
+        return "Nuthatch needs no Sentinel processes. Remove this service, and give the data nodes \
+                `cluster-enabled yes`, `cluster-layout single` and `sentinel-port`"
+            .to_owned();
+    }
+    let tolerated_edits = name.len().div_ceil(4).min(3);
+    let candidates = names().filter(|(_, known)| known.len().abs_diff(name.len()) <= tolerated_edits);
+    let nearest = candidates.map(|(_, known)| (strsim::damerau_levenshtein(&name, known), known)).min();
+    match nearest {
+        Some((edits, known)) if edits <= tolerated_edits => format!("did you mean '{known}'?"),
+        Some(_) | None => "see `nuthatch server --help`".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;

@@ -42,8 +42,10 @@ pub(crate) fn values(kind: Kind) -> String {
         Kind::Words => "words".to_owned(),
         Kind::Addresses => "addresses".to_owned(),
         Kind::Flags(words) => format!("one or more of {}", in_quotes(words)),
-        Kind::MemoryOrPercent | Kind::MemoryOrShare => "bytes, or a percentage".to_owned(),
-        Kind::MemoryOrAuto(least) => format!("`auto`, 0, or bytes, at least {least}"),
+        Kind::MemoryOrPercent | Kind::MemoryOrShare => "bytes such as `512mb`, or a percentage".to_owned(),
+        Kind::MemoryOrAuto(least) => {
+            format!("`auto`, 0, or bytes such as `512mb`, at least {}mb", least >> 20)
+        }
         Kind::Percentiles => "numbers, 0 to 100".to_owned(),
         Kind::OomScores => "three numbers, -2000 to 2000".to_owned(),
         Kind::PerDatabase(kind) => format!("`database value` ..., each value: {}", values(*kind)),

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use nuthatch_proto::glob::{Case, matches};
 
 use crate::error::{ConfigError, Place};
+use crate::internal::Program;
 use crate::words::split;
 
 /// How deep files may include each other.
@@ -47,10 +48,14 @@ pub(crate) enum Asked {
 struct Reader<'a> {
     lines: Vec<Line>,
     errors: &'a mut Vec<ConfigError>,
+    program: Program,
+    /// Where relative paths start. Redis changes its working directory at each `dir` line.
+    directory: PathBuf,
 }
 
 /// Reads the arguments, and the file they name. A line that cannot be read is skipped and added to `errors`.
 pub(crate) fn from_arguments(
+    program: Program,
     arguments: &[String],
     errors: &mut Vec<ConfigError>,
 ) -> Result<Asked, ConfigError> {
@@ -60,10 +65,12 @@ pub(crate) fn from_arguments(
         _ => {}
     }
     let (file, rest) = match arguments.split_first() {
+        // From a variable that is not set.
+        Some((file, rest)) if file.is_empty() => (None, rest),
         Some((file, rest)) if !file.starts_with('-') => (Some(PathBuf::from(file)), rest),
         Some(_) | None => (None, arguments),
     };
-    let mut reader = Reader { lines: Vec::new(), errors };
+    let mut reader = Reader { lines: Vec::new(), errors, program, directory: PathBuf::new() };
     let file = match file {
         Some(path) => {
             let failed = |source| ConfigError::File { path: path.clone(), source };
@@ -99,6 +106,12 @@ fn option_lines(options: &[String]) -> Result<Vec<Line>, ConfigError> {
             // Name and value may come as one word: `"--save 900 1"`.
             Some(line) => {
                 let place = Place::Arguments;
+                if let Some((name, value)) = line.split_once('=')
+                    && !name.contains(char::is_whitespace)
+                {
+                    lines.push(Line { name: name.to_owned(), words: vec![value.to_owned()], place });
+                    continue;
+                }
                 let mut words =
                     split(line).map_err(|source| ConfigError::Quotes { place: place.clone(), source })?;
                 let name = if words.is_empty() { String::new() } else { words.remove(0) };
@@ -127,7 +140,12 @@ impl Reader<'_> {
     }
 
     /// Takes a line, or those of the files that it includes.
-    fn take(&mut self, line: Line, depth: usize) -> Result<(), ConfigError> {
+    fn take(&mut self, mut line: Line, depth: usize) -> Result<(), ConfigError> {
+        let changes_directory = self.program == Program::RedisServer && line.name.eq_ignore_ascii_case("dir");
+        if changes_directory && let [path] = &mut line.words[..] {
+            self.directory.push(&path);
+            *path = self.directory.to_string_lossy().into_owned();
+        }
         if !line.name.eq_ignore_ascii_case("include") {
             self.lines.push(line);
             return Ok(());
@@ -138,7 +156,8 @@ impl Reader<'_> {
         }
         let failed = |path: PathBuf, source| ConfigError::Included { path, place: place.clone(), source };
         for word in &words {
-            let paths = included(word).map_err(|source| self.errors.push(failed(word.into(), source)));
+            let paths = included(&self.directory, word)
+                .map_err(|source| self.errors.push(failed(word.into(), source)));
             for path in paths.unwrap_or_default() {
                 match fs::read(&path) {
                     Ok(text) => {
@@ -166,12 +185,12 @@ fn parse(text: &[u8], place: Place) -> Result<Option<Line>, ConfigError> {
 }
 
 /// The files that a word of `include` stands for, in the order of their names: one, or whatever a pattern finds.
-fn included(word: &str) -> io::Result<Vec<PathBuf>> {
+fn included(directory: &Path, word: &str) -> io::Result<Vec<PathBuf>> {
     let is_pattern = |text: &str| text.contains(['*', '?', '[']);
     if !is_pattern(word) {
-        return Ok(vec![PathBuf::from(word)]);
+        return Ok(vec![directory.join(word)]);
     }
-    let mut found = vec![PathBuf::from(if word.starts_with('/') { "/" } else { "" })];
+    let mut found = vec![directory.join(if word.starts_with('/') { "/" } else { "" })];
     for part in word.split('/').filter(|part| !part.is_empty()) {
         if is_pattern(part) {
             let mut inside = Vec::new();
@@ -222,7 +241,7 @@ mod tests {
     fn lines(arguments: &[&str]) -> Result<Vec<String>, String> {
         let arguments: Vec<_> = arguments.iter().map(|&a| a.to_owned()).collect();
         let mut errors = Vec::new();
-        match from_arguments(&arguments, &mut errors) {
+        match from_arguments(Program::RedisServer, &arguments, &mut errors) {
             Ok(_) if !errors.is_empty() => Err(errors[0].to_string()),
             Ok(Asked::Run { lines, .. }) => {
                 Ok(lines.iter().map(|line| format!("{}={}", line.name, line.words.join(","))).collect())
@@ -240,6 +259,22 @@ mod tests {
         let given = ["--requirepass", "--secret", "--save", "--dir", "a"];
         assert_eq!(lines(&given), Ok(vec!["requirepass=--secret".into(), "save=".into(), "dir=a".into()]));
         assert_eq!(lines(&[]), Ok(vec![]));
+    }
+
+    #[test]
+    fn a_value_may_follow_an_equals_sign() {
+        let given = ["", "--requirepass=a=b c", "--save=", "--user a >b=c"];
+        assert_eq!(lines(&given).unwrap(), ["requirepass=a=b c", "save=", "user=a,>b=c"]);
+    }
+
+    #[test]
+    fn relative_paths_of_redis_start_at_dir() {
+        let dir = directory();
+        std::fs::create_dir(dir.path().join("inner")).unwrap();
+        std::fs::write(dir.path().join("inner/a.conf"), "port 1").unwrap();
+        let outer = dir.path().to_str().unwrap();
+        let found = lines(&["--dir", outer, "--dir", "inner", "--include", "a.conf", "--include", "*.conf"]);
+        assert_eq!(found.unwrap()[1..], [&format!("dir={outer}/inner"), "port=1", "port=1"]);
     }
 
     #[test]

@@ -76,7 +76,13 @@ impl Values {
         let id = options::find(name)
             .ok_or_else(|| ConfigError::Unknown { name: name.clone(), place: place.clone() })?;
         let kind = id.spec().kind;
-        let value = match &words[..] {
+        // Redis splits the only word of such an option again, so `--save '""'` is empty.
+        let splits = kind.has_words() && !matches!(kind, Kind::PerUser | Kind::PerDatabase(_));
+        let inner_words = match &words[..] {
+            [word] if splits => crate::words::split(word).ok(),
+            _ => None,
+        };
+        let value = match &inner_words.as_ref().unwrap_or(words)[..] {
             // Several lines of `save` add up.
             words if kind == Kind::Save => save_line(self.get(id), words),
             words if matches!(kind, Kind::PerUser | Kind::PerDatabase(_)) => {
@@ -471,6 +477,9 @@ mod tests {
         check(&["port 7001"], "port", "7001");
         check(&["save 900 1", "save 60 5"], "save", "900 1 60 5");
         check(&["save 900 1", "save "], "save", "");
+        check(&["save 900 1", r#"save """#], "save", "");
+        check(&["bind '::1'", "memory-limit 1Gi"], "bind", "::1");
+        check(&["maxmemory 2MiB"], "maxmemory", "2097152");
         check(
             &["client-output-buffer-limit normal 1kb 0 0"],
             "client-output-buffer-limit",
@@ -483,7 +492,8 @@ mod tests {
 
     #[test]
     fn a_wrong_line_is_refused_with_the_mend() {
-        refused(&["prot 1"], "the command line: unknown option 'prot'; see `nuthatch server --help`");
+        refused(&["prot 1"], "the command line: unknown option 'prot'; did you mean 'port'?");
+        refused(&["nonsense 1"], "the command line: unknown option 'nonsense'; see `nuthatch server --help`");
         refused(
             &["port 70000"],
             "the command line: option 'port' does not take '70000': argument must be between 0 and 65535 inclusive; \

@@ -2,7 +2,7 @@
 //!
 //! `server` takes redis-server's arguments, which are not what an ordinary parser of flags expects (an option may have
 //! several words, and a file may come first); the configuration reads them itself. `server` may be left out before an
-//! option or a file, so that the binary can stand in for redis-server's.
+//! option or a file. Under the name `redis-server` or `valkey-server`, the binary runs the subcommand of that name.
 
 mod address_flags;
 mod check;
@@ -12,12 +12,13 @@ mod serve;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use nuthatch_config::internal::Program;
 use nuthatch_proto::REDIS_VERSION;
 
-use self::serve::Mode;
 use crate::sys::{BUILD, clock, mutation, panics};
 use crate::telemetry::escape::Escaped;
 
@@ -37,8 +38,10 @@ enum Command {
     /// Run one node; `nuthatch server --help` lists the options
     Server(RawArguments),
     /// Run one node as Redis's image does: with save points, and without protected mode
-    #[command(alias = "valkey-server")]
     RedisServer(RawArguments),
+    /// Like `redis-server`, with Valkey's version line
+    #[command(hide = true)]
+    ValkeyServer(RawArguments),
     /// Run a local cluster until Ctrl-C
     Dev(dev::Arguments),
     #[command(flatten)]
@@ -68,7 +71,7 @@ struct RawArguments {
 }
 
 /// Runs the binary with these arguments (without the program's name).
-pub fn run(arguments: Vec<OsString>) -> ExitCode {
+pub fn run(mut arguments: Vec<OsString>) -> ExitCode {
     panics::end_the_process();
     clock::begin_at_rate();
     #[cfg(debug_assertions)]
@@ -77,6 +80,9 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     crate::sys::failpoints::force_compression_if_set();
     if let Err(error) = mutation::begin() {
         return fail(&format!("nuthatch: {error}\n"));
+    }
+    if let Some(subcommand) = std::env::args_os().next().and_then(|path| subcommand_of_name(path.as_ref())) {
+        arguments.insert(0, subcommand.into());
     }
     let command = match parse(arguments) {
         Ok(Cli { version: true, .. }) => return say(&version()),
@@ -87,8 +93,11 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Err(help) => return say(&help.to_string()),
     };
     match command {
-        Command::Server(raw) => serve::run(&raw.arguments, Mode::Server),
-        Command::RedisServer(raw) => serve::run(&raw.arguments, Mode::RedisImage),
+        Command::Server(raw) => serve::run(&raw.arguments, Program::Server, &version()),
+        Command::RedisServer(raw) => serve::run(&raw.arguments, Program::RedisServer, &peer_version("Redis")),
+        Command::ValkeyServer(raw) => {
+            serve::run(&raw.arguments, Program::RedisServer, &peer_version("Valkey"))
+        }
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
         Command::Control(command) => control(command.name(), command.run()),
         Command::Standby(standby) => control("standby", standby.run()),
@@ -97,7 +106,17 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Command::Backup(backup) => report("backup", backup.run()),
         Command::Restore(restore) => report("restore", restore.run()),
         Command::DevNode(raw) => dev::run_as_child(&raw.arguments)
-            .map_or(ExitCode::FAILURE, |rest| serve::run(rest, Mode::DevNode)),
+            .map_or(ExitCode::FAILURE, |rest| serve::run(rest, Program::DevNode, &version())),
+    }
+}
+
+/// The subcommand that a link of this name stands for.
+fn subcommand_of_name(program: &Path) -> Option<&'static str> {
+    match program.file_name()?.to_str()? {
+        // A Sentinel's configuration then gets the error that names its replacement.
+        "redis-server" | "redis-sentinel" => Some("redis-server"),
+        "valkey-server" | "valkey-sentinel" => Some("valkey-server"),
+        _ => None,
     }
 }
 
@@ -113,10 +132,19 @@ fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
                 || ["backup", "restore", "standby"].contains(&first) =>
         {
             address_flags::rewrite(&mut arguments)
-                .map_err(|text| clap::Error::raw(clap::error::ErrorKind::InvalidValue, text))?
+                .map_err(|text| clap::Error::raw(clap::error::ErrorKind::InvalidValue, text))?;
+            let with_default = address_flags::with_default(&arguments);
+            return parse_exactly(arguments).or_else(|error| match with_default {
+                Some(arguments) if error.use_stderr() => parse_exactly(arguments).map_err(|_| error),
+                Some(_) | None => Err(error),
+            });
         }
         Some(_) | None => {}
     }
+    parse_exactly(arguments)
+}
+
+fn parse_exactly(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(std::iter::once("nuthatch".into()).chain(arguments))
 }
 
@@ -154,6 +182,15 @@ fn version() -> String {
         "Nuthatch server v={REDIS_VERSION} nuthatch={} malloc=mimalloc bits={} build={BUILD}\n",
         env!("CARGO_PKG_VERSION"),
         usize::BITS
+    )
+}
+
+/// The line of `redis-server --version` or `valkey-server --version`, which provisioning tools parse.
+fn peer_version(peer: &str) -> String {
+    format!(
+        "{peer} server v={REDIS_VERSION} sha=00000000:0 malloc=mimalloc bits={} build={BUILD} nuthatch={}\n",
+        usize::BITS,
+        env!("CARGO_PKG_VERSION"),
     )
 }
 
@@ -201,6 +238,30 @@ mod tests {
         }
         for line in ["dev", "dev --replicas 0 -- --maxmemory 1gb", "dev add-node --port 1 -- --hz 1"] {
             assert!(matches!(parsed(line).expect(line).command, Some(Command::Dev(_))));
+        }
+    }
+
+    #[test]
+    fn the_address_is_a_url_or_defaults_to_the_local_node() {
+        for (line, address) in [
+            ("status --json", "127.0.0.1:6379"),
+            ("standby status", "127.0.0.1:6379"),
+            ("backup out", "127.0.0.1:6379"),
+            ("restore /a.rdb /b.rdb", "127.0.0.1:6379"),
+            ("doctor redis://ada:secret@cache/2", "cache:6379"),
+            ("backup valkey://cache:7000 out", "cache:7000"),
+        ] {
+            let text = format!("{:?}", parsed(line).expect(line));
+            assert!(text.contains(address) && !text.contains("secret"), "{text}");
+        }
+        for line in [
+            "backup cache:7000",
+            "status cache",
+            "remove",
+            "restore a.rdb --flush",
+            "status redis://:secret@",
+        ] {
+            assert!(!parsed(line).expect_err(line).contains("secret"));
         }
     }
 

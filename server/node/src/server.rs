@@ -19,6 +19,7 @@ use std::thread::{self, JoinHandle};
 
 use futures_util::FutureExt;
 use nuthatch_acl::DEFAULT_USER;
+use nuthatch_config::internal::Program;
 use nuthatch_config::{Config, Settings};
 use nuthatch_engine::{Engine, EngineOptions};
 use tokio::net::TcpListener;
@@ -285,7 +286,9 @@ async fn become_ready(
         return Ok(None);
     }
     let link = redis_link::start(Arc::clone(node)).inspect_err(|_| node.stop())?;
-    tracing::info!("Ready to accept connections tcp");
+    // Test containers wait for the line with the sign that Redis gives a notice.
+    let sign = if node.config.program() == Program::RedisServer { "* " } else { "" };
+    tracing::info!("{sign}Ready to accept connections tcp");
     code_pages::unmap();
     on_ready();
     Ok(Some(link))
@@ -439,6 +442,9 @@ async fn serve(
 fn announce(config: &Config) {
     let settings = config.settings();
     config.without_effect().into_iter().for_each(log::no_effect);
+    for problem in config.warnings() {
+        tracing::warn!(%problem, "Part of the configuration does not apply");
+    }
     for command in &config.declared().unknown_renames {
         tracing::warn!(%command, "Ignoring rename-command for an unknown command");
     }

@@ -8,6 +8,8 @@
 
 use std::fmt;
 
+use nuthatch_proto::internal::command_table::is_peer_name;
+
 use super::property::codec;
 use super::{DATABASES, FAILOVER_TIMEOUT, LAYOUT, ProcessId, Rejected, Topology};
 use crate::internal::TopologyChange;
@@ -35,7 +37,7 @@ impl ClusterVersion {
     /// acknowledgement for several appends, `FT.ALTER` and aliases of search indexes, and queries in rounds.
     pub const V7: Self = Self(7);
     /// Adds what a replica has yet to apply to its acknowledgements, and the call with which it orders messages behind writes.
-    /// Of two nodes, the replica is sure to pass its vote to the primary.
+    /// Of two nodes, the replica is sure to pass its vote to the primary. ACL rules may name commands that only a peer has.
     pub const V8: Self = Self(8);
     /// The highest version that this build supports. It supports all lower ones too.
     pub const LATEST: Self = Self::V8;
@@ -72,6 +74,7 @@ impl TopologyChange {
             Self::Set(property) => property.min_version(),
             Self::Config { key, .. } if [LAYOUT, DATABASES, FAILOVER_TIMEOUT, "user-database"].contains(&&**key) => ClusterVersion::V4,
             Self::Config { key, .. } => codec::min_version(key),
+            Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v8) => ClusterVersion::V8,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v7) => ClusterVersion::V7,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v6) => ClusterVersion::V6,
             Self::SetUsers { updates } if updates.iter().filter_map(|update| update.rules.as_deref()).any(needs_v5) => ClusterVersion::V5,
@@ -132,10 +135,17 @@ fn needs_v7(rules: &str) -> bool {
     names_any(rules, &["ft.aliasadd", "ft.aliasdel", "ft.aliasupdate", "ft.alter"])
 }
 
+fn needs_v8(rules: &str) -> bool {
+    command_names(rules).any(is_peer_name)
+}
+
+fn command_names(rules: &str) -> impl Iterator<Item = &str> {
+    rules.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix(['+', '-']))
+}
+
 /// Whether ACL rules name one of the commands, or a subcommand of one.
 fn names_any(rules: &str, commands: &[&str]) -> bool {
-    let mut names = rules.split([' ', '(', ')']).filter_map(|rule| rule.strip_prefix(['+', '-']));
-    names.any(|name| {
+    command_names(rules).any(|name| {
         commands.contains(&name) || name.split_once('|').is_some_and(|(top, _)| commands.contains(&top))
     })
 }

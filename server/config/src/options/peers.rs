@@ -1,4 +1,4 @@
-//! Options that only other versions of Redis (6.2 to 8.8) or Valkey (up to 9.1) have. They are accepted without effect, so
+//! Options that only other versions of Redis (6.2 to 8.10) or Valkey (up to 9.1) have. They are accepted without effect, so
 //! that those servers' configuration files start a node.
 //!
 //! Values are checked by type only. An option that gains an effect moves to the table of its subject.
@@ -38,6 +38,18 @@ pub(super) static OPTIONS: &[OptionSpec] = &[
     kept("slowlog-entry-max-argc", NUMBER, "32"),
     kept("slowlog-entry-max-string-len", NUMBER, "128"),
     kept("vset-force-single-threaded-execution", BOOL, "no"),
+    // Redis 8.10.
+    kept("backup-sealed-ttl", NUMBER, "0"),
+    kept("backupdirname", TEXT, "backupdir"),
+    kept("hash-max-template-entries", NUMBER, "0"),
+    kept("hash-min-template-entries", NUMBER, "0"),
+    kept("hash-rdb-load-max-template-entries", NUMBER, "0"),
+    kept("hash-rdb-load-min-template-entries", NUMBER, "0"),
+    kept("hash-rdb-load-template-disassembly-threshold", NUMBER, "0"),
+    kept("preload-file", TEXT, ""),
+    kept("repl-compression", TEXT, "0").hidden(),
+    kept("repl-compression-max-latency", NUMBER, "100").hidden(),
+    kept("tls-expected-peer-name", TEXT, ""),
     // Valkey.
     kept("cluster-announce-client-ipv4", TEXT, ""),
     kept("cluster-announce-client-ipv6", TEXT, ""),

@@ -1,4 +1,4 @@
-//! Lets redis-cli's `-h HOST -p PORT` stand for the `HOST:PORT` argument of a subcommand.
+//! Lets redis-cli's `-h HOST -p PORT` stand for the `HOST:PORT` argument of a subcommand, and supplies its default.
 //!
 //! They are rewritten before parsing, because `-h` alone is help and further positional arguments follow the address.
 
@@ -18,9 +18,29 @@ pub(super) fn rewrite(arguments: &mut Vec<OsString>) -> Result<(), &'static str>
     let (host, port) = (host.as_deref().unwrap_or("127.0.0.1"), port.as_deref().unwrap_or("6379"));
     let address =
         if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    insert(arguments, &address);
+    Ok(())
+}
+
+/// The arguments with the address of the local node, unless they have an address or must name one.
+pub(super) fn with_default(arguments: &[OsString]) -> Option<Vec<OsString>> {
+    // A script whose variable is empty must not do any of these to the local node.
+    let irreversible = ["remove", "recover", "promote", "detach", "--flush"];
+    for word in arguments.iter().filter_map(|word| word.to_str()) {
+        let has_port = word.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u32>().is_ok());
+        let is_url = word.contains("://") && !word.starts_with("s3://");
+        if has_port || is_url || word.is_empty() || irreversible.contains(&word) {
+            return None;
+        }
+    }
+    let mut arguments = arguments.to_vec();
+    insert(&mut arguments, "127.0.0.1:6379");
+    Some(arguments)
+}
+
+fn insert(arguments: &mut Vec<OsString>, address: &str) {
     let names = if arguments[0] == "standby" { 2 } else { 1 };
     arguments.insert(arguments.len().min(names), address.into());
-    Ok(())
 }
 
 /// Removes a flag that has a value, and returns that.

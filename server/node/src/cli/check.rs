@@ -41,6 +41,7 @@ pub(super) fn run(Command::Check { file, json, options }: &Command) -> ExitCode 
         (errors.iter().map(ToString::to_string).collect(), Vec::new());
     if let Some(config) = &config {
         warnings = config.without_effect().into_iter().map(no_effect).collect();
+        warnings.extend(config.warnings());
         warnings.extend(config.memory_rules().reservation_warning());
         errors.extend(startup_errors(&config.settings(), &mut warnings));
         let renames = config.declared().unknown_renames.iter();

@@ -2,9 +2,10 @@
 
 use std::process::ExitCode;
 
+use nuthatch_config::internal::Program;
 use nuthatch_config::{Config, Request, reference};
 
-use super::{fail, say, version};
+use super::{fail, say};
 use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
 use crate::storage::permissions;
 use crate::sys::code_pages;
@@ -14,25 +15,20 @@ use crate::sys::supervisor::Supervisor;
 const USAGE: &str = "Usage: nuthatch server [file] [-] [--option value ...]\n\nOptions can also be given as `option value` \
                      lines in the file, or on standard input (-):\n";
 
-/// The subcommand that starts the node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    Server,
-    /// Has the defaults that Compose files expect of Redis's and Valkey's images.
-    RedisImage,
-    /// Never daemonizes, because its parent watches it.
-    DevNode,
-}
-
-pub(super) fn run(arguments: &[String], mode: Mode) -> ExitCode {
+/// `version` is what `--version` prints.
+pub(super) fn run(arguments: &[String], program: Program, version: &str) -> ExitCode {
     code_pages::limit_fault_around();
-    let config = match Config::from_arguments(arguments) {
+    let config = match Config::from_arguments_of(program, arguments) {
         Ok(Request::Run(config)) => *config,
-        Ok(Request::Version) => return say(&version()),
+        Ok(Request::Version) => return say(version),
         Ok(Request::Help) => return say(&format!("{USAGE}{}", reference::help())),
         Err(error) => return fail(&format!("nuthatch: {error}\n")),
     };
-    if mode == Mode::RedisImage {
+    if program == Program::RedisServer {
+        // As in Redis, the relative paths of the log, the PID file and the certificates start there.
+        if let Err(error) = std::env::set_current_dir(&config.settings().dir) {
+            return fail(&format!("nuthatch: option 'dir': {error}\n"));
+        }
         apply_image_defaults(&config);
         // The node would accept writes until its first save point and then lose them, and few read a container's log.
         if config.settings().persistence.stop_writes_on_save_error
@@ -43,7 +39,8 @@ pub(super) fn run(arguments: &[String], mode: Mode) -> ExitCode {
             ));
         }
     }
-    let may_daemonize = mode != Mode::DevNode;
+    // The parent of a dev node watches it.
+    let may_daemonize = program != Program::DevNode;
     let service = config.settings().service;
     if !(may_daemonize && service.daemonize && Supervisor::detect(service.supervised) == Supervisor::None) {
         return serve(config, None);
@@ -56,6 +53,7 @@ pub(super) fn run(arguments: &[String], mode: Mode) -> ExitCode {
     }
 }
 
+/// The defaults that Compose files expect of Redis's and Valkey's images.
 fn apply_image_defaults(config: &Config) {
     if config.configured_value("protected-mode").is_none() {
         config.note("protected-mode", "no");

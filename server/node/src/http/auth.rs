@@ -14,6 +14,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use nuthatch_acl::{DEFAULT_USER, User, basic_credentials};
 use nuthatch_config::AuthClients;
+use nuthatch_config::internal::Program;
 use nuthatch_proto::internal::command_table::{CommandSpec, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -89,6 +90,13 @@ fn check_peer(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<(), Failu
              protected-mode no.",
         );
     }
+    // `dev --expose` turns protected mode off for a container's port, which is often published on loopback only.
+    let is_open_dev_node = node.config.program() == Program::DevNode && node.users.is_open();
+    if is_open_dev_node && !host.is_none_or(|host| is_literal_host(host) || is_private_name(host)) {
+        return forbid(
+            "Without a password, this console refuses domain names. Use localhost or an IP address.",
+        );
+    }
     Ok(())
 }
 
@@ -97,6 +105,14 @@ fn is_literal_host(host: &[u8]) -> bool {
     Authority::try_from(host).is_ok_and(|authority| {
         let host = authority.host();
         host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    })
+}
+
+/// A name that public DNS cannot answer, such as that of a Compose service.
+fn is_private_name(host: &[u8]) -> bool {
+    Authority::try_from(host).is_ok_and(|authority| {
+        let host = authority.host();
+        !host.contains('.') || host.ends_with(".localhost") || host.ends_with(".internal")
     })
 }
 

@@ -1,0 +1,79 @@
+//! Lines that Redis or Valkey starts with, and that have no exact meaning here. Each is adapted or skipped with a warning.
+
+use crate::options;
+use crate::source::Line;
+
+/// How the options of the modules in Redis's and Valkey's images begin. Each release of a module adds some.
+const MODULE_PREFIXES: [&str; 9] =
+    ["search-", "ts-", "bf-", "cf-", "search.", "json.", "bf.", "ldap.", "lua."];
+
+/// Overwritten keys, changed types and arrays.
+const MISSING_EVENT_CLASSES: [char; 3] = ['o', 'c', 'a'];
+
+/// The longest `search-timeout`.
+const HOUR_MILLISECONDS: u64 = 3_600_000;
+
+/// Adapts the lines, and returns the warnings.
+pub(crate) fn adapt(lines: &mut Vec<Line>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    lines.retain_mut(|line| {
+        let name = line.name.to_ascii_lowercase();
+        let is_of_module = MODULE_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        if is_of_module && options::find(&name).is_none() {
+            warnings
+                .push(format!("option '{name}' belongs to a module of Redis or Valkey, and has no effect"));
+            return false;
+        }
+        let value = line.words.join(" ");
+        if let Some(nearest) = nearest_value(&name, &value) {
+            warnings.push(format!("option '{name}': '{value}' is not supported, so '{nearest}' applies"));
+            line.words = vec![nearest];
+        }
+        true
+    });
+    warnings
+}
+
+/// What applies in place of a value that only a peer has.
+fn nearest_value(name: &str, value: &str) -> Option<String> {
+    match name {
+        "maxmemory-policy" => {
+            let keys = value.to_ascii_lowercase().strip_suffix("-lrm")?.to_owned();
+            Some(format!("{keys}-lru"))
+        }
+        "notify-keyspace-events" if value.contains(MISSING_EVENT_CLASSES) => {
+            Some(value.replace(MISSING_EVENT_CLASSES, ""))
+        }
+        "cluster-slot-stats-enabled" => {
+            let is_selection = value.split(' ').all(|word| ["cpu", "net", "mem"].contains(&word));
+            is_selection.then(|| "yes".to_owned())
+        }
+        "search-timeout" => {
+            let is_supported = (1..=HOUR_MILLISECONDS).contains(&value.parse().ok()?);
+            (!is_supported).then(|| HOUR_MILLISECONDS.to_string())
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Config;
+
+    #[test]
+    fn what_only_a_peer_has_starts_with_a_warning() {
+        for (line, option, expected) in [
+            ("--maxmemory-policy allkeys-LRM", "maxmemory-policy", "allkeys-lru"),
+            ("--notify-keyspace-events KEgoc", "notify-keyspace-events", "gKE"),
+            ("--cluster-slot-stats-enabled cpu net", "cluster-slot-stats-enabled", "yes"),
+            ("--search-timeout 0", "search-timeout", "3600000"),
+            ("--search-workers 4 --search-timeout 9", "search-timeout", "9"),
+            ("--json.max-path-limit 9 --bf-initial-size 9", "bf-initial-size", "9"),
+        ] {
+            let (config, errors) = Config::check(&Vec::from_iter(line.split(' ').map(str::to_owned)));
+            assert!(errors.is_empty(), "{errors:?}");
+            let config = config.unwrap();
+            assert_eq!((&*config.value(option), config.warnings().len()), (expected, 1), "{line}");
+        }
+    }
+}
