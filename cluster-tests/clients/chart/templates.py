@@ -128,6 +128,21 @@ def check_platform():
     ]
 
 
+def check_quoting():
+    """A value stays one string, whatever YAML would make of it."""
+    text = "a: b #c"
+    values = {"service": {"type": text}, "config": {text: 1}, "image": {"pullPolicy": text, "tag": 'a"b'}}
+    values |= {"podAnnotations": {"port": 9121}, "nodeSelector": {"fast": True}, "fullnameOverride": "123"}
+    with tempfile.NamedTemporaryFile("w") as file:
+        yaml.safe_dump(values, file)
+        objects, _ = render("--values", file.name)
+    pod, container = pod_of(objects)
+    assert objects["Service"]["spec"]["type"] == container["imagePullPolicy"] == text
+    assert f"--{text}" in container["args"] and container["image"].endswith(':a"b')
+    assert objects["StatefulSet"]["spec"]["template"]["metadata"]["annotations"] == {"port": "9121"}
+    assert (pod["nodeSelector"], objects["StatefulSet"]["metadata"]["name"]) == ({"fast": "true"}, "123")
+
+
 def check_prometheus():
     # A chart cannot read a file outside its directory.
     original = REPOSITORY / "deploy/prometheus/alerts.yml"
@@ -153,5 +168,6 @@ if __name__ == "__main__":
     check_old_values()
     check_memory()
     check_platform()
+    check_quoting()
     check_prometheus()
     print("the chart renders as expected")

@@ -2,7 +2,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "nuthatch.name" . }}
+  name: {{ include "nuthatch.name" . | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1

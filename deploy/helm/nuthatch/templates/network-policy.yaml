@@ -3,7 +3,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "nuthatch.name" . }}
+  name: {{ include "nuthatch.name" . | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
 spec:
   podSelector:

@@ -7,7 +7,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "nuthatch.labelsWith" (list . $monitor.labels) | nindent 4 }}
 spec:
   selector:
@@ -20,13 +20,13 @@ spec:
         username: { name: {{ $monitor.existingSecret | default (print $name "-metrics") | quote }}, key: username }
         password: { name: {{ $monitor.existingSecret | default (include "nuthatch.secret" .) | quote }}, key: password }
       relabelings:
-        - { action: replace, targetLabel: job, replacement: {{ $job }} }
+        - { action: replace, targetLabel: job, replacement: {{ $job | quote }} }
         # A pod's address changes at each restart.
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
       {{- with .Values.tls.secretName }}
       scheme: https
       tlsConfig:
-        serverName: {{ $name }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+        serverName: {{ printf "%s.%s.svc.%s" $name $.Release.Namespace $.Values.clusterDomain | quote }}
         ca:
           {{ empty $.Values.tls.caConfigMap | ternary "secret" "configMap" }}: { name: {{ $.Values.tls.caConfigMap | default . | quote }}, key: ca.crt }
         {{- if eq (include "nuthatch.option" $.Values.tls.authClients) "yes" }}
@@ -41,7 +41,7 @@ spec:
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ $name }}-metrics
+  name: {{ print $name "-metrics" | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
 data:
   username: {{ b64enc "default" }}
@@ -61,7 +61,7 @@ data:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "nuthatch.labelsWith" (list . $metrics.prometheusRule.labels) | nindent 4 }}
 spec: {{- toYaml $alerts | nindent 2 }}
 {{- end }}

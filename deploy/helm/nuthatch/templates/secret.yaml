@@ -4,7 +4,7 @@
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ include "nuthatch.name" . }}
+  name: {{ include "nuthatch.name" . | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
   annotations:
     # It must outlive the release as the volumes do, and survive being named in existingSecret or previousSecret.

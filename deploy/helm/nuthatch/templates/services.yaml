@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "nuthatch.name" . }}-headless
+  name: {{ print (include "nuthatch.name" .) "-headless" | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
   annotations:
     nuthatch/chart: {{ .Chart.Name | quote }}
@@ -21,7 +21,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "nuthatch.name" . }}
+  name: {{ include "nuthatch.name" . | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
   {{- $service := (include "nuthatch.values" . | fromJson).service }}
   {{- with $service.annotations }}
@@ -30,7 +30,7 @@ metadata:
 spec:
   {{- /* Naming the default would undo a type that was patched into a Service of 0.1.4. */}}
   {{- if ne $service.type "ClusterIP" }}
-  type: {{ $service.type }}
+  type: {{ $service.type | quote }}
   {{- end }}
   {{- if and (eq $service.type "LoadBalancer") $service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{- toYaml $service.loadBalancerSourceRanges | nindent 4 }}

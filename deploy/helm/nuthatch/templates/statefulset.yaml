@@ -13,11 +13,11 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "nuthatch.name" . }}
+  name: {{ include "nuthatch.name" . | quote }}
   labels: {{- include "nuthatch.labels" . | nindent 4 }}
 spec:
   replicas: {{ include "nuthatch.pods" . }}
-  serviceName: {{ include "nuthatch.name" . }}-headless
+  serviceName: {{ print (include "nuthatch.name" .) "-headless" | quote }}
   # No pod becomes ready before a majority runs. Updates then may not wait for other pods, so cluster-shutdown-wait does.
   podManagementPolicy: Parallel
   minReadySeconds: 5
@@ -26,13 +26,13 @@ spec:
   template:
     metadata:
       labels: {{- include "nuthatch.labelsWith" (list . $custom.podLabels) | nindent 8 }}
-      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+      annotations: {{- include "nuthatch.strings" (list .Values.podAnnotations) | nindent 8 }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $preStop $lastCopyWait .Values.terminationGracePeriodSeconds }}
       imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      nodeSelector: {{- include "nuthatch.strings" (list .Values.nodeSelector) | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       {{- if or $custom.serviceAccount.create $custom.serviceAccount.name }}
       serviceAccountName: {{ $custom.serviceAccount.name | default (include "nuthatch.name" .) | quote }}
@@ -49,14 +49,14 @@ spec:
         {{- range $key, $rule := $spread }}
         - topologyKey: {{ $key }}
           maxSkew: 1
-          whenUnsatisfiable: {{ $rule }}
+          whenUnsatisfiable: {{ $rule | quote }}
           labelSelector:
             matchLabels: {{- include "nuthatch.selector" $ | nindent 14 }}
         {{- end }}
       containers:
         - name: nuthatch
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          image: {{ printf "%v:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy | quote }}
           {{- $options := dict
             "dir" "/data"
             "cluster-enabled" "yes"
@@ -100,7 +100,7 @@ spec:
           args:
             - server
             {{- range $name, $value := $options }}
-            - --{{ $name }}
+            - {{ print "--" $name | quote }}
             - {{ include "nuthatch.option" $value | quote }}
             {{- end }}
           env:
@@ -184,4 +184,4 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ .Values.storage.size | quote }}
