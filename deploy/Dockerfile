@@ -1,6 +1,6 @@
 # From the repository's root: docker build --build-arg NUTHATCH_BUILD=$(git rev-parse --short=8 HEAD) -f deploy/Dockerfile -t nuthatch .
 # Add `--target dropin` for the variant that replaces Redis's or Valkey's image.
-ARG BASE=debian:bookworm-slim
+ARG BASE=debian:trixie-slim
 # The stage that provides the binary. deploy/release chooses `prebuilt`, with a context that holds it.
 ARG BINARY=compiled
 
@@ -17,18 +17,22 @@ COPY . /source
 FROM ${BINARY} AS binary
 
 FROM ${BASE} AS common
-# The CA certificates are for backups to S3, and redis-cli is for health checks.
+# The CA certificates are for backups to S3, and the client is for health checks.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates redis-tools \
+    && apt-get install -y --no-install-recommends ca-certificates valkey-tools \
     && rm -rf /var/lib/apt/lists/*
-# redis-tools has added the user redis. It gets the ID that owns the volumes of Redis's and Valkey's images.
+# valkey-tools has added the user valkey. It and redis get the ID that owns the volumes of Redis's and Valkey's images.
 RUN useradd --uid 10001 --user-group --home-dir /data --shell /usr/sbin/nologin nuthatch \
-    && groupmod --non-unique --gid 999 redis \
-    && usermod --non-unique --uid 999 --home /data redis \
-    && groupadd --non-unique --gid 999 valkey \
-    && useradd --system --non-unique --uid 999 --gid 999 --home-dir /data --shell /usr/sbin/nologin valkey \
-    && ln -s redis-server /usr/local/bin/valkey-server \
-    && ln -s /usr/bin/redis-cli /usr/local/bin/redis-cli
+    && groupmod --non-unique --gid 999 valkey \
+    && usermod --non-unique --uid 999 --home /data valkey \
+    && groupadd --non-unique --gid 999 redis \
+    && useradd --system --non-unique --uid 999 --gid 999 --home-dir /data --shell /usr/sbin/nologin redis \
+    && for name in valkey-server redis-sentinel valkey-sentinel; do ln -s redis-server /usr/local/bin/$name; done \
+    && ln -s /usr/bin/valkey-cli /usr/local/bin/redis-cli \
+    && ln -s /usr/bin/valkey-cli /usr/bin/redis-cli \
+    && for tool in benchmark check-aof check-rdb; do \
+        ln -s /usr/bin/valkey-$tool /usr/local/bin/valkey-$tool && ln -s /usr/bin/valkey-$tool /usr/local/bin/redis-$tool; \
+    done
 COPY --from=binary /source/nuthatch /source/deploy/image/* /usr/local/bin/
 # The scripts have the modes of the checkout. The binary fails here if it needs a newer glibc than the base has.
 RUN find /usr/local/bin -type f -not -perm 755 -exec chmod 755 {} + \

@@ -1,8 +1,8 @@
 """Starts both images in the ways that Compose files start Redis's, Valkey's and that of Nuthatch 0.1.4.
 
-usage: image.py BINARY [BASE]
+usage: image.py BINARY BASE
 
-BASE is a Debian file system with redis-tools, by default this machine's. Needs root or sudo, iproute2 and redis-server.
+BASE is the file system that .ci/image-base prints. Needs root or sudo, iproute2 and redis-server.
 """
 
 import subprocess
@@ -16,7 +16,7 @@ PING = "redis-cli ping | grep PONG"
 LOGIN = "redis-cli -a secret ping | grep PONG"
 
 scratch = isolate()
-binary, base, *_ = *sys.argv[1:], "/"
+binary, base = sys.argv[1:]
 standard = Image("standard", binary, base, scratch)
 dropin = Image("dropin", binary, base, scratch)
 
@@ -106,6 +106,38 @@ def users():
     assert (dropin.data / "link").stat().st_uid == 0
 
 
+def shared_volumes():
+    """Other programs' files keep their owner, and so does a user's directory that has any."""
+    dropin.new_volume(1000)
+    (dropin.data / "postgres").mkdir()
+    write(dropin, "data/postgres/old.rdb", "")
+    assert "also holds ./postgres" in Container(dropin).output(1)
+    dropin.data.chmod(0o777)
+    write(dropin, "data/users.acl", "user default on nopass +@all ~*\n", 0o600)
+    (dropin.root / "etc/private").mkdir(0o700)
+    write(dropin, "etc/private/a.conf", "aclfile users.acl\n", 0o600)
+    start(dropin, "redis-server /etc/private/a.conf").stop()
+    assert [(dropin.data / name).stat().st_uid for name in (".", "postgres", "postgres/old.rdb")] == [1000, 0, 0]
+
+
+def tools():
+    dropin.new_volume()
+    container = start(dropin)
+    for name in "redis", "valkey":
+        for check in (
+            f"{name}-server --version | grep '^{name.title()} server v=7.* sha='",
+            f"{name}-cli -e -4 -t 2 -u valkey://127.0.0.1 set a b",
+            f"echo get a | {name}-cli | grep b",
+            f"{name}-cli --scan --count 5 | grep a",
+            f"{name}-benchmark -n 100 -t get -q | grep 'requests per second'",
+            f"{name}-cli save && {name}-check-rdb dump.rdb",
+            f"echo sentinel monitor a 127.0.0.1 1 1 | {name}-sentinel - 2>&1 | grep sentinel-port",
+        ):
+            assert container.passes(check), check
+    container.stop()
+    assert "* Ready to accept connections" in container.log.read_text()
+
+
 def volumes_of_redis():
     for image, user, appendonly in (dropin, None, "no"), (dropin, None, "yes"), (standard, "999", "no"):
         volume_of_redis(image, "--appendonly", appendonly)
@@ -149,10 +181,10 @@ def released_image():
         assert "nuthatch" in Container(standard, command).output(0)
 
 
-def console_status(port):
+def console_status(port, host=OUTSIDE):
     connection = HTTPConnection(OUTSIDE, port, timeout=TIMEOUT)
     try:
-        connection.request("GET", "/metrics")
+        connection.request("GET", "/metrics", headers={"Host": host})
         return connection.getresponse().status
     except ConnectionRefusedError:
         return None
@@ -167,7 +199,7 @@ def start_dev(flags):
 def dev():
     container = start_dev("--expose")
     assert cli("-p 6001 mset a 1 b 2") == "OK"
-    assert console_status(8001) == 200
+    assert [console_status(8001, host) for host in (OUTSIDE, "cache:8001", "rebound.example")] == [200, 200, 403]
     # Redirections must name the host's side of the published ports.
     assert cli("-p 7001 cluster nodes").count(" 127.0.0.1:700") == 2
     container.stop()
@@ -178,6 +210,7 @@ def dev():
         container.stop()
 
 
-for test in commands, shells, configuration_files, users, volumes_of_redis, unwritable_volumes, released_image, dev:
+volumes = shared_volumes, volumes_of_redis, unwritable_volumes
+for test in commands, tools, shells, configuration_files, users, *volumes, released_image, dev:
     test()
     print(f"image: {test.__name__} passed", flush=True)
