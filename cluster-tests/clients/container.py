@@ -34,6 +34,7 @@ def isolate():
             command += ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
             # sudo drops these variables.
             kept = [f"{key}={value}" for key, value in os.environ.items() if key.startswith(("NUTHATCH_", "PYTHON"))]
+            kept += [f"XDG_CACHE_HOME={os.environ.get('XDG_CACHE_HOME') or Path.home() / '.cache'}"]
             command += ["env", *kept, f"CONTAINER_SCRATCH={scratch}", sys.executable, "-B", *sys.argv]
             sys.exit(subprocess.call(command))
     scratch = Path(os.environ["CONTAINER_SCRATCH"])

@@ -22,6 +22,7 @@ mod database_memory;
 mod databases;
 mod dev;
 mod disaster;
+mod drop_in;
 mod durability;
 mod endpoints;
 mod failover;

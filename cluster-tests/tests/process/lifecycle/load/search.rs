@@ -13,6 +13,7 @@ use super::client::{Client, Port};
 use super::history::{Allowance, Disruption};
 use crate::lifecycle::deployment::Deployment;
 use crate::lifecycle::model::TAGS;
+use crate::lifecycle::plan::Feature;
 use crate::search::show;
 
 const DOCUMENTS: usize = 12;
@@ -50,9 +51,23 @@ impl SearchLoad {
             &format!("FT.ALTER {index}-1 SCHEMA ADD v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2"),
             &format!("FT.ALIASADD {index} {index}-1"),
         ]);
+        // After a restart or a resync, this one shares the scan of the first.
+        let is_current = !deployment.has(Feature::Mixed);
+        let temporary = if is_current { "TEMPORARY 600" } else { "" };
+        deployment
+            .primary(0)
+            .server
+            .ok(&format!("FT.CREATE {index}-0 PREFIX 1 {index}: {temporary} SCHEMA v TAG"));
         for number in 0..DOCUMENTS {
             let owner = &deployment.owner(TAGS[number % TAGS.len()]).server;
-            owner.run(&format!("HSET {} v {}", key(&index, number), char::from(b'a' + number as u8)));
+            let (key, value) = (key(&index, number), char::from(b'a' + number as u8));
+            if is_current && number % 2 == 1 {
+                // A hash with a template, as Redis 8.10 sends it.
+                let payload = format!("\x1f\x01\x01\x01v\x01{value}\x0f{}", "\0".repeat(9));
+                owner.connect().run_words(&["RESTORE", &key, "0", &payload]);
+            } else {
+                owner.run(&format!("HSET {key} v {value}"));
+            }
         }
         let is_stopped = Arc::<AtomicBool>::default();
         let port = if deployment.is_cluster() && step.is_multiple_of(2) { Port::Proxy } else { Port::Data };
@@ -104,6 +119,8 @@ impl SearchLoad {
         let ask = |server: &nuthatch_harness::Server| {
             show(&server.connect().call(&words(&query(index))).expect("it answers"))
         };
+        let dropped = primary.try_run(&format!("FT.DROPINDEX {index}-0"));
+        assert!(dropped.is_ok() || allowance.loses_writes, "{dropped:?}");
         if allowance.loses_writes && ask(primary) == format!("-{UNKNOWN_INDEX}") {
             for number in 0..DOCUMENTS {
                 deployment
