@@ -20,6 +20,7 @@ PLACES = [
     ("Cargo.lock", r'(?m)^(name = "nuthatch-.*"\nversion = ")([^"]*)', ""),
     ("deploy/helm/nuthatch/Chart.yaml", r"(?m)^(version: )(.*)", ""),
     ("deploy/helm/nuthatch/Chart.yaml", r'(?m)^(appVersion: ")([^"]*)', ""),
+    ("README.md", r"(\bnuthatch:)(\d+\.\d+\.\d+)", ""),
     ("docs/guides/INSTALL.md", r"(\bnuthatch[-_:])(\d+\.\d+\.\d+)", ""),
 ]
 
