@@ -278,7 +278,7 @@ VALKEY = [
     Difference("import-mode", "`import-mode` has no effect, and `CLIENT IMPORT-SOURCE` is missing."),
     Difference(
         "future-payloads",
-        "`RESTORE` accepts a payload of a later RDB version below 160 if it knows the type, whatever `rdb-version-check` says.",
+        "`RESTORE` takes the known types of RDB versions below 160, whatever `rdb-version-check` says.",
     ),
     Difference(
         "polygon-order",

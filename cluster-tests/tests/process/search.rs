@@ -313,15 +313,15 @@ fn a_user_needs_every_key_under_every_prefix() {
 fn a_user_who_has_filled_the_cursors_loses_the_oldest_to_another() {
     simulate!();
     const OPEN: &str = "FT.AGGREGATE i * LOAD 1 @n WITHCURSOR COUNT 1";
-    let server = Server::standalone(SERVER, &PATIENT);
+    let server = Server::standalone(SERVER, &["--search-timeout", "600000"]);
     server.run_all(&[CREATE, "HSET doc:1 n 1", "HSET doc:2 n 2", "ACL SETUSER u on nopass +@all ~*"]);
     let (greedy, other) = (&mut server.connect(), &mut server.connect());
     let opened = greedy.ask_all(&vec![Vec::from_iter(OPEN.split(' ')); 1024]).unwrap();
     assert!(opened.iter().all(|reply| reply.as_error().is_none()));
-    check(greedy, &[(OPEN, "-A node keeps at most 1024 cursors")]);
+    check(greedy, &[(OPEN, "-ERR A node keeps at most 1024 cursors")]);
     check(other, &[("AUTH u x", "OK")]);
     assert!(ask(other, OPEN).starts_with('['));
-    check(greedy, &[(OPEN, "-A node keeps at most 1024 cursors")]);
+    check(greedy, &[(OPEN, "-ERR A node keeps at most 1024 cursors")]);
     let read = |reply: &Frame| format!("FT.CURSOR READ i {}", show(&reply.as_elements().unwrap()[1]));
     assert_eq!(opened.iter().filter(|reply| ask(greedy, &read(reply)).starts_with('-')).count(), 1);
 }
@@ -329,7 +329,7 @@ fn a_user_who_has_filled_the_cursors_loses_the_oldest_to_another() {
 #[test]
 fn indexes_that_share_a_scan_get_their_own_documents() {
     simulate!();
-    let mut server = Server::standalone(SERVER, &PATIENT);
+    let mut server = Server::standalone(SERVER, &["--search-timeout", "600000"]);
     let indexes = [
         ("a", "HASH PREFIX 1 a", 2),
         ("ab", "HASH PREFIX 2 ab b", 2),
@@ -342,7 +342,10 @@ fn indexes_that_share_a_scan_get_their_own_documents() {
     }
     server.ok("SAVE");
     server.restart();
-    server.await_text("INFO", "node_readiness:ready");
+    // A query would read the slots for its own index.
+    eventually("the indexes are built", || {
+        indexes.iter().all(|(name, ..)| info(&mut server.connect(), name, "indexing") == "0")
+    });
     for (name, _, count) in indexes {
         check(&mut server.connect(), &[(&format!("FT.SEARCH {name} * LIMIT 0 0"), &format!("[{count}]"))]);
     }

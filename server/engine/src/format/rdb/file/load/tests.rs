@@ -173,7 +173,7 @@ fn files_that_are_none_say_why() {
     assert_eq!(why(b"REDIS00x1"), "it is not an RDB file");
     assert_eq!(
         why(b"REDIS0099"),
-        "it has RDB version 99; this server reads versions up to 14 (Redis 8.8) and 80 (Valkey 9)"
+        "it has RDB version 99; this server knows versions up to 15 (Redis 8.10) and 80 (Valkey 9)"
     );
     assert!(why(&file[..file.len() / 2]).starts_with("it is cut off after"));
     let mut other = file.clone();
