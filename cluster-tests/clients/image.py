@@ -118,6 +118,13 @@ def shared_volumes():
     write(dropin, "etc/private/a.conf", "aclfile users.acl\n", 0o600)
     start(dropin, "redis-server /etc/private/a.conf").stop()
     assert [(dropin.data / name).stat().st_uid for name in (".", "postgres", "postgres/old.rdb")] == [1000, 0, 0]
+    dropin.new_volume(0)
+    (dropin.data / "db/log").mkdir(0o700, parents=True)
+    for name in "db/server.log", "db/more.conf", "nuthatch.yaml", "squid.acl":
+        write(dropin, f"data/{name}", "", 0o600)
+    options = "--dir db --include more.conf --logfile=server.log --appendonly yes --appenddirname log"
+    start(dropin, f"redis-server {options}").stop()
+    assert [(dropin.data / name).stat().st_uid for name in ("nuthatch.yaml", "squid.acl")] == [0, 0]
 
 
 def tools():
@@ -131,7 +138,7 @@ def tools():
             f"{name}-cli --scan --count 5 | grep a",
             f"{name}-benchmark -n 100 -t get -q | grep 'requests per second'",
             f"{name}-cli save && {name}-check-rdb dump.rdb",
-            f"echo sentinel monitor a 127.0.0.1 1 1 | {name}-sentinel - 2>&1 | grep sentinel-port",
+            f"{name}-sentinel /etc/sentinel.conf 2>&1 | grep sentinel-port",
         ):
             assert container.passes(check), check
     container.stop()
