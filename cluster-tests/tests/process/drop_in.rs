@@ -38,26 +38,42 @@ fn after_a_trial() -> Server {
     node
 }
 
+/// Removes the file, or with a final `*` all that begin so.
+fn remove_matching(pattern: &str) {
+    let directory = std::path::Path::new(pattern).parent().expect("a directory");
+    for entry in fs::read_dir(directory).expect("it exists").flatten() {
+        let path = entry.path().display().to_string();
+        if path == pattern || pattern.strip_suffix('*').is_some_and(|start| path.starts_with(start)) {
+            fs::remove_file(path).expect("a file");
+        }
+    }
+}
+
 #[test]
 fn what_redis_wrote_after_a_trial_is_never_passed_over() {
     simulate!();
     let later_log = [SET_STOCK, DECR_STOCK].concat();
-    for (name, bytes) in [("dump.rdb", REDIS_SNAPSHOT), (REDIS_LOG, later_log.as_bytes())] {
+    for (name, bytes, stock) in [("dump.rdb", REDIS_SNAPSHOT, "0"), (REDIS_LOG, later_log.as_bytes(), "9")] {
         let mut node = after_a_trial();
         write(&node, name, bytes);
         assert!(!node.spawn().unwrap().wait().success());
         let log = node.log();
         assert!(log.contains("another server has since written") && log.contains(name), "{log}");
 
-        // The remedy. The trial's snapshot may stay.
-        for entry in fs::read_dir(node.dir().join("appendonlydir")).unwrap().flatten() {
-            if entry.file_name().to_string_lossy().starts_with("nuthatch") {
-                fs::remove_file(entry.path()).unwrap();
-            }
-        }
+        let (_, remedy) = log.rsplit_once("move away ").unwrap();
+        let (outdated, _) = remedy.split_once(". Servers").unwrap();
+        outdated.split(' ').for_each(remove_matching);
         node.restart();
-        node.await_reply("GET stock", if name == REDIS_LOG { "9" } else { "10" });
+        // The snapshot has no such key.
+        node.await_reply("INCRBY stock 0", stock);
     }
+
+    let mut node = after_a_trial();
+    node.restart();
+    node.run_all(&["CONFIG SET appendonly no", "SAVE"]);
+    node.kill();
+    write(&node, REDIS_LOG, later_log);
+    assert!(!node.spawn().unwrap().wait().success(), "{}", node.log());
 }
 
 #[test]

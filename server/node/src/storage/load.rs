@@ -2,7 +2,7 @@
 //!
 //! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A temporary
 //! append log comes first without `appendonly` too. A file that is passed over
-//! is logged, and stops the start if another server wrote it after the append log. One that cannot be read stops
+//! is logged, and stops the start if another server wrote it after the node's own files. One that cannot be read stops
 //! the start, because running without it would end in overwriting it.
 
 mod foreign_files;
@@ -23,7 +23,6 @@ use nuthatch_storage::{
 };
 use rustix::fs::Access;
 
-use self::foreign_files::Written;
 use self::redis_aof::RedisAof;
 use super::{permissions, rdb_version, stream_position};
 use crate::effects::Effects;
@@ -111,7 +110,7 @@ pub(crate) fn load(
     let (root, directory) = (settings.append_log_path(), effects.disk.files.log_path(settings));
     if Directory::has_log(&directory) {
         if loads_log(settings, &directory) {
-            foreign_files::check_log_is_newest(settings, &directory)?;
+            foreign_files::check_own_files_are_newest(settings, Some(&directory))?;
             return load_log(&loader, effects, settings);
         }
         match Directory::check_unused(&directory).and_then(|()| owner(settings).check(&directory)) {
@@ -130,8 +129,9 @@ pub(crate) fn load(
             tracing::warn!(directory = %other.display(), "Not loading an append log that is not marked with this appendfilename");
         }
     }
+    foreign_files::check_own_files_are_newest(settings, None)?;
     if let Some(aof) = RedisAof::find(settings) {
-        if let Some(reason) = reason_to_skip_redis_aof(&aof, settings) {
+        if let Some(reason) = reason_to_skip_redis_aof(settings) {
             tracing::warn!(file = %aof.path.display(), reason, "Not loading the append-only file of Redis");
         } else {
             let libraries = aof.load(&loader, renames, settings.persistence.load_truncated)?;
@@ -142,16 +142,14 @@ pub(crate) fn load(
     load_dump(&loader, effects, settings)
 }
 
-fn reason_to_skip_redis_aof(aof: &RedisAof, settings: &Settings) -> Option<&'static str> {
+fn reason_to_skip_redis_aof(settings: &Settings) -> Option<&'static str> {
     if !settings.persistence.appendonly {
         Some("appendonly is off")
     } else if settings.cluster.enabled {
         Some("it belongs to no shard of this cluster")
     } else {
         let is_ours = Loader::origin(&settings.dump_path()).is_ok_and(|origin| origin != Origin::Foreign);
-        let times = aof.last_written(settings).zip(Written::of(settings.dump_path()));
-        let is_aof_newer = times.is_some_and(|(aof, dump)| aof.may_be_after(&dump));
-        (is_ours && !is_aof_newer).then_some("Nuthatch has saved a snapshot here since")
+        is_ours.then_some("Nuthatch has saved a snapshot here since")
     }
 }
 

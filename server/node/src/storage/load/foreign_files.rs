@@ -16,7 +16,7 @@ use super::redis_aof::RedisAof;
 const LOG_PREFIX: &str = "nuthatch";
 
 /// A file, and when it was last written.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Written {
     time: SystemTime,
     path: PathBuf,
@@ -34,30 +34,50 @@ impl Written {
         let wanted = entries.filter(|entry| is_wanted(&entry.file_name().to_string_lossy()));
         wanted.filter_map(|entry| Self::of(entry.path())).max()
     }
-
-    /// Equal times leave the order open, so they count too.
-    pub(super) fn may_be_after(&self, other: &Self) -> bool {
-        self.time >= other.time
-    }
 }
 
-/// Fails if another server has written its log or snapshot since the node's own log in `directory` was last written.
-pub(super) fn check_log_is_newest(settings: &Settings, directory: &Path) -> Result<(), CannotLoad> {
-    let dump = settings.dump_path();
-    let is_foreign_dump = Loader::origin(&dump).is_ok_and(|origin| origin == Origin::Foreign);
-    let foreign_dump = Written::of(dump).filter(|_| is_foreign_dump);
+/// Fails if another server has written its log or snapshot since the node last wrote its own.
+/// `log` is the directory of the node's log, if it is about to load that.
+pub(super) fn check_own_files_are_newest(settings: &Settings, log: Option<&Path>) -> Result<(), CannotLoad> {
+    let (own_dump, foreign_dump) = match Loader::origin(&settings.dump_path()) {
+        Ok(Origin::Foreign) => (None, Written::of(settings.dump_path())),
+        Ok(Origin::Plain | Origin::Positioned(_)) => (Written::of(settings.dump_path()), None),
+        Err(_) => (None, None),
+    };
     let foreign_log = RedisAof::find(settings).and_then(|aof| aof.last_written(settings));
-    let Some(foreign) = foreign_dump.max(foreign_log) else { return Ok(()) };
-    let own = Written::newest_in(directory, |name| name.starts_with(LOG_PREFIX));
-    if own.is_some_and(|own| foreign.may_be_after(&own)) {
-        let reason = format!(
-            "another server has since written {}, so this log may be out of date. To use that server's data, move {} \
-             away. To use this log, move that server's snapshot and append-only files away",
-            foreign.path.display(),
-            directory.join(format!("{LOG_PREFIX}*")).display(),
-        );
-        return Err(CannotLoad { path: directory.to_owned(), reason });
+    let own = match log {
+        Some(log) => Written::newest_in(log, |name| name.starts_with(LOG_PREFIX)),
+        None => own_dump.clone(),
+    };
+    let Some((own, foreign)) = own.zip(foreign_dump.max(foreign_log.clone())) else { return Ok(()) };
+    // Equal times leave the order open.
+    if foreign.time < own.time {
+        if log.is_some() {
+            tracing::warn!(file = %foreign.path.display(), "Not loading the files of another server, which are older than the append log");
+        }
+        return Ok(());
     }
-    tracing::warn!(file = %foreign.path.display(), "Not loading the files of another server, which are older than the append log");
-    Ok(())
+    // Without `appendonly`, that log may well be another instance's, and Redis would skip it too.
+    if log.is_none() && !settings.persistence.appendonly {
+        tracing::warn!(file = %foreign.path.display(), "Another server has written its log after this node's snapshot, which may be out of date");
+        return Ok(());
+    }
+    let mut outdated = Vec::from_iter(log.map(|log| log.join(format!("{LOG_PREFIX}*"))));
+    outdated.extend(own_dump.map(|dump| dump.path));
+    // That server went on without its log, which would be loaded in place of its snapshot.
+    if let Some(foreign_log) = foreign_log.filter(|foreign_log| foreign_log.time < own.time) {
+        outdated.push(foreign_log.path.with_file_name(format!("{}*", settings.persistence.filename)));
+    }
+    let remedy = if settings.cluster.enabled {
+        "then give its snapshot to `nuthatch restore --flush` if you need its data".to_owned()
+    } else {
+        let outdated = Vec::from_iter(outdated.iter().map(|path| path.display().to_string()));
+        format!("or to use its data instead, move away {}", outdated.join(" "))
+    };
+    let reason = format!(
+        "another server has since written {}, so this data may be out of date. Move that server's files away, {remedy}. \
+         Servers that share a directory need their own `dbfilename` and `appendfilename`",
+        foreign.path.display(),
+    );
+    Err(CannotLoad { path: log.map_or(own.path, Path::to_owned), reason })
 }
