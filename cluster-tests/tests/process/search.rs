@@ -301,10 +301,10 @@ fn a_user_needs_every_key_under_every_prefix() {
             ("EVAL \"return redis.pcall('FT.AGGREGATE', 'two', '*')\" 0", "-NOPERM"),
             (&format!("FT.CURSOR READ i {cursor}"), "-Cursor not found"),
             ("FT.DROPINDEX i DD", "-NOPERM"),
-            ("FT.DROPINDEX i", "-NOPERM"),
             ("FT.ALTER i SCHEMA ADD x TAG", "-NOPERM"),
             ("FT.ALIASADD a i", "-NOPERM"),
             ("FT.SEARCH two @missing:(", "-NOPERM"),
+            ("FT.DROPINDEX i", "OK"),
         ],
     );
 }

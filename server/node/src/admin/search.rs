@@ -53,10 +53,20 @@ fn check_access(
     let Some(login) = session.auth.restrictions() else { return Ok(()) };
     let changes_index = matches!(
         spec.handler,
-        Handler::Keyspace(C::FtAlter | C::FtDropIndex | C::FtAliasAdd | C::FtAliasUpdate | C::FtAliasDel)
+        Handler::Keyspace(C::FtAlter | C::FtAliasAdd | C::FtAliasUpdate | C::FtAliasDel)
     );
+    // A reader may create an index, and so may drop one if it has that dangerous command.
+    let deletes_keys = spec.handler == Handler::Keyspace(C::FtDropIndex)
+        && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"DD"));
     let is_permitted = |schema: &Arc<Schema>| {
-        may_access_prefixes(&login.user, session.db, spec, args, schema.prefixes(), changes_index)
+        may_access_prefixes(
+            &login.user,
+            session.db,
+            spec,
+            args,
+            schema.prefixes(),
+            changes_index || deletes_keys,
+        )
     };
     if subjects().iter().flatten().all(is_permitted) {
         return Ok(());
