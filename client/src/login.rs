@@ -41,6 +41,8 @@ impl Login {
     pub fn builder_like(&self, given: &ToolAddress, address: &str) -> Result<Builder, tls::Error> {
         let mut builder = given.builder.clone();
         builder.options.seeds = vec![address.into()];
+        // Tools work on all databases.
+        builder.options.database = None;
         self.complete(builder)
     }
 

@@ -17,12 +17,10 @@ impl ToolAddress {
     /// The error does not quote a URL, which may hold a password.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.contains("://") {
-            let mut builder = Builder::from_url(text).map_err(|error| error.kind().to_string())?;
+            let builder = Builder::from_url(text).map_err(|error| error.kind().to_string())?;
             if builder.options.sentinel.is_some() {
                 return Err("give the address of a node, not of a Sentinel port".to_owned());
             }
-            // Tools work on all databases.
-            builder.options.database = None;
             return Ok(Self { builder });
         }
         let has_port =
@@ -40,6 +38,11 @@ impl ToolAddress {
     /// The address without the rest of a URL.
     pub fn as_str(&self) -> &str {
         self.builder.options.seeds.first().map_or("", |seed| seed)
+    }
+
+    /// The database of a URL.
+    pub fn database(&self) -> usize {
+        self.builder.options.database.unwrap_or(0)
     }
 
     /// Whether a URL asks for TLS.

@@ -17,6 +17,8 @@ pub enum Error {
     Connect { address: String, source: nuthatch_client::Error },
     #[error("{0} requires a password: pass --password or set REDISCLI_AUTH")]
     PasswordRequired(String),
+    #[error("this command works on all databases; remove the database from the URL")]
+    DatabaseInUrl,
     #[error("{0} is a Sentinel port; give a node's client port")]
     SentinelPort(String),
     #[error(transparent)]

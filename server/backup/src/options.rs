@@ -14,7 +14,7 @@ const NO_MAJORITY: &str = "cluster_metadata_majority:missing";
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Options {
-    /// A standalone server, or any node of the cluster; a `redis://` URL works too. Without --flush, the default is 127.0.0.1:6379
+    /// A standalone server, or any node of the cluster; a `redis://` URL works too. Without --flush or --merge, the default is 127.0.0.1:6379
     #[arg(value_name = "HOST:PORT")]
     address: ToolAddress,
     #[command(flatten)]
@@ -33,6 +33,11 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn address(&self) -> &str {
         self.address.as_str()
+    }
+
+    /// Whether it may log in as another user than `default`.
+    pub(crate) fn names_user(&self) -> bool {
+        self.login.user.is_some() || self.address.has_login()
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -76,6 +81,9 @@ impl Options {
     }
 
     pub(crate) fn connect(&self, runtime: &Handle) -> Result<Client, Error> {
+        if self.address.database() != 0 {
+            return Err(Error::DatabaseInUrl);
+        }
         runtime.block_on(self.client()?.connect()).map_err(|source| {
             let address = self.address().to_owned();
             if matches!(source.kind(), ErrorKind::Handshake(text) if text.starts_with("NOAUTH")) {

@@ -145,7 +145,7 @@ impl Restore {
         let foreign = Mutex::new(BTreeSet::new());
         let later_versions = Mutex::new(BTreeSet::new());
         // A named user may be limited to some keys.
-        let is_restricted = target.check_writable()? || self.options.login.user.is_some();
+        let is_restricted = target.check_writable()? || self.options.names_user();
         let compresses = target.compressing_slots()?;
         let slot_bytes = Vec::from_iter(Slot::all().map(|_| AtomicU64::new(0)));
         workers::try_for_each(self.options.jobs, files, |file| {

@@ -18,8 +18,9 @@ pub(crate) fn adapt(lines: &mut Vec<Line>) -> Vec<String> {
     let mut warnings = Vec::new();
     lines.retain_mut(|line| {
         let name = line.name.to_ascii_lowercase();
-        let is_of_module = MODULE_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-        if is_of_module && options::find(&name).is_none() {
+        // A name near one of ours is a typing error.
+        let is_ours = |prefix| options::similar(&name, 2).is_some_and(|known| known.starts_with(prefix));
+        if MODULE_PREFIXES.into_iter().any(|prefix| name.starts_with(prefix) && !is_ours(prefix)) {
             warnings
                 .push(format!("option '{name}' belongs to a module of Redis or Valkey, and has no effect"));
             return false;
@@ -45,7 +46,8 @@ fn nearest_value(name: &str, value: &str) -> Option<String> {
             Some(value.replace(MISSING_EVENT_CLASSES, ""))
         }
         "cluster-slot-stats-enabled" => {
-            let is_selection = value.split(' ').all(|word| ["cpu", "net", "mem"].contains(&word));
+            let is_selection =
+                value.split(' ').all(|word| ["cpu", "net", "mem"].contains(&&*word.to_ascii_lowercase()));
             is_selection.then(|| "yes".to_owned())
         }
         "search-timeout" => {
@@ -67,7 +69,7 @@ mod tests {
             ("--notify-keyspace-events KEgoc", "notify-keyspace-events", "gKE"),
             ("--cluster-slot-stats-enabled cpu net", "cluster-slot-stats-enabled", "yes"),
             ("--search-timeout 0", "search-timeout", "3600000"),
-            ("--search-workers 4 --search-timeout 9", "search-timeout", "9"),
+            ("--cf-initial-size 4 --search-timeout 9", "search-timeout", "9"),
             ("--json.max-path-limit 9 --bf-initial-size 9", "bf-initial-size", "9"),
         ] {
             let (config, errors) = Config::check(&Vec::from_iter(line.split(' ').map(str::to_owned)));

@@ -59,6 +59,15 @@ impl Config {
         }
     }
 
+    /// [`Self::check`] for that program.
+    pub fn check_for(program: Program, arguments: &[String]) -> (Option<Self>, Vec<ConfigError>) {
+        let mut errors = Vec::new();
+        match Self::load(program, arguments, |name| std::env::var_os(name), &mut errors) {
+            Some(Request::Run(config)) => (Some(*config), errors),
+            Some(Request::Version | Request::Help) | None => (None, errors),
+        }
+    }
+
     /// What the node was started as.
     pub fn program(&self) -> Program {
         self.program

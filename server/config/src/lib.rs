@@ -99,11 +99,7 @@ impl Config {
 
     /// Like [`Self::from_arguments`], but goes on after an error. The configuration has the lines that are valid.
     pub fn check(arguments: &[String]) -> (Option<Self>, Vec<ConfigError>) {
-        let mut errors = Vec::new();
-        match Self::load(Program::Server, arguments, |name| std::env::var_os(name), &mut errors) {
-            Some(Request::Run(config)) => (Some(*config), errors),
-            Some(Request::Version | Request::Help) | None => (None, errors),
-        }
+        Self::check_for(Program::Server, arguments)
     }
 
     /// Returns `None` only after adding an error.

@@ -202,13 +202,18 @@ pub(crate) fn advice_for_unknown(name: &str) -> String {
                 `cluster-enabled yes`, `cluster-layout single` and `sentinel-port`"
             .to_owned();
     }
-    let tolerated_edits = name.len().div_ceil(4).min(3);
-    let candidates = names().filter(|(_, known)| known.len().abs_diff(name.len()) <= tolerated_edits);
-    let nearest = candidates.map(|(_, known)| (strsim::damerau_levenshtein(&name, known), known)).min();
-    match nearest {
-        Some((edits, known)) if edits <= tolerated_edits => format!("did you mean '{known}'?"),
-        Some(_) | None => "see `nuthatch server --help`".to_owned(),
+    match similar(&name, name.len().div_ceil(4).min(3)) {
+        Some(known) => format!("did you mean '{known}'?"),
+        None => "see `nuthatch server --help`".to_owned(),
     }
+}
+
+/// The option that is nearest to a name in lower case, within so many edits.
+pub(crate) fn similar(name: &str, edits_max: usize) -> Option<&'static str> {
+    let candidates = names().filter(|(_, known)| known.len().abs_diff(name.len()) <= edits_max);
+    let (edits, known) =
+        candidates.map(|(_, known)| (strsim::damerau_levenshtein(name, known), known)).min()?;
+    (edits <= edits_max).then_some(known)
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub fn run(mut arguments: Vec<OsString>) -> ExitCode {
         return fail(&format!("nuthatch: {error}\n"));
     }
     if let Some(subcommand) = std::env::args_os().next().and_then(|path| subcommand_of_name(path.as_ref())) {
-        arguments.insert(0, subcommand.into());
+        arguments.splice(..0, subcommand.iter().map(OsString::from));
     }
     let command = match parse(arguments) {
         Ok(Cli { version: true, .. }) => return say(&version()),
@@ -110,12 +110,13 @@ pub fn run(mut arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// The subcommand that a link of this name stands for.
-fn subcommand_of_name(program: &Path) -> Option<&'static str> {
+/// The first arguments that a link of this name stands for.
+fn subcommand_of_name(program: &Path) -> Option<&'static [&'static str]> {
     match program.file_name()?.to_str()? {
-        // A Sentinel's configuration then gets the error that names its replacement.
-        "redis-server" | "redis-sentinel" => Some("redis-server"),
-        "valkey-server" | "valkey-sentinel" => Some("valkey-server"),
+        "redis-server" => Some(&["redis-server"]),
+        "valkey-server" => Some(&["valkey-server"]),
+        // This option gets the error that names the replacement.
+        "redis-sentinel" | "valkey-sentinel" => Some(&["redis-server", "--sentinel"]),
         _ => None,
     }
 }
@@ -256,6 +257,7 @@ mod tests {
         }
         for line in [
             "backup cache:7000",
+            "backup localhost",
             "status cache",
             "remove",
             "restore a.rdb --flush",

@@ -26,8 +26,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     target: Target,
     /// HOST:PORT or URL of any node of the cluster to copy
-    #[arg(value_parser = active_address)]
-    active: String,
+    active: nuthatch_client::ToolAddress,
     #[command(flatten)]
     peer: PeerLogin,
     /// Discard what only the standby has: its own keys and functions, writes that a promotion left behind, slots that ACTIVE has lost
@@ -59,7 +58,14 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     let Arguments { target, wait, .. } = arguments;
     let replace = arguments.replace || arguments.yes;
     let mut standby = Side::new(target.connect().await?).await?;
-    let mut active = Side::new(target.connect_peer(&arguments.active, &arguments.peer).await?).await?;
+    if arguments.active.has_login() {
+        return refuse("give the login of ACTIVE with --peer-user and --peer-password".to_owned());
+    }
+    if arguments.active.is_tls() && !standby.session.is_tls {
+        return refuse("both clusters must use TLS, or neither".to_owned());
+    }
+    let mut active =
+        Side::new(target.connect_peer(arguments.active.as_str(), &arguments.peer).await?).await?;
     if standby.key() == active.key() {
         return refuse(format!("{} and {} are the same cluster", standby.name(), active.name()));
     }
@@ -135,14 +141,6 @@ fn has_keys(shard: &Shard) -> bool {
 
 fn has_libraries(shard: &Shard) -> bool {
     shard.primary.info.number::<u64>("number_of_libraries") > Some(0)
-}
-
-fn active_address(text: &str) -> Result<String, String> {
-    let address = nuthatch_client::ToolAddress::parse(text)?;
-    if address.has_login() {
-        return Err("give its login with --peer-user and --peer-password".to_owned());
-    }
-    Ok(address.as_str().to_owned())
 }
 
 /// Scripts pass `--yes` to every subcommand, so it is no decision to replace data by nothing.

@@ -134,7 +134,9 @@ fn without_footer(payload: &[u8]) -> Result<(&[u8], Format), BadPayload> {
     let checksum = u64::from_le_bytes(checksum.try_into().map_err(|_| BadPayload::Footer)?);
     let format = Format::new(version).ok_or(BadPayload::Footer)?;
     // Redis replicates HIMPORT as a RESTORE without a checksum.
-    let is_unchecked = checksum == 0 && format.has_templates();
+    let is_unchecked = checksum == 0
+        && format.has_templates()
+        && value.first().copied().is_some_and(template::Templates::is_hash);
     let is_intact = is_unchecked || CRC64.checksum(&payload[..at + 2]) == checksum;
     if is_intact { Ok((value, format)) } else { Err(BadPayload::Footer) }
 }

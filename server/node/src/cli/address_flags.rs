@@ -3,7 +3,7 @@
 //! They are rewritten before parsing, because `-h` alone is help and further positional arguments follow the address.
 
 use std::ffi::OsString;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 /// `arguments` starts with the subcommand's name.
 pub(super) fn rewrite(arguments: &mut Vec<OsString>) -> Result<(), &'static str> {
@@ -25,11 +25,13 @@ pub(super) fn rewrite(arguments: &mut Vec<OsString>) -> Result<(), &'static str>
 /// The arguments with the address of the local node, unless they have an address or must name one.
 pub(super) fn with_default(arguments: &[OsString]) -> Option<Vec<OsString>> {
     // A script whose variable is empty must not do any of these to the local node.
-    let irreversible = ["remove", "recover", "promote", "detach", "--flush"];
+    let irreversible =
+        ["remove", "recover", "promote", "detach", "switchover", "--flush", "--merge", "--force"];
     for word in arguments.iter().filter_map(|word| word.to_str()) {
         let has_port = word.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u32>().is_ok());
         let is_url = word.contains("://") && !word.starts_with("s3://");
-        if has_port || is_url || word.is_empty() || irreversible.contains(&word) {
+        let is_host = word == "localhost" || word.parse::<IpAddr>().is_ok();
+        if has_port || is_url || is_host || word.is_empty() || irreversible.contains(&word) {
             return None;
         }
     }

@@ -9,6 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::process::ExitCode;
 
+use nuthatch_config::internal::Program;
 use nuthatch_config::{Config, Settings};
 use serde_json::json;
 
@@ -28,18 +29,25 @@ pub(super) enum Command {
         /// Print the result as JSON
         #[arg(long)]
         json: bool,
+        /// Check it for `redis-server`, whose relative paths start at `dir`
+        #[arg(long)]
+        redis_server: bool,
         /// Options that override the file, as for `nuthatch server`
         #[arg(last = true)]
         options: Vec<String>,
     },
 }
 
-pub(super) fn run(Command::Check { file, json, options }: &Command) -> ExitCode {
+pub(super) fn run(Command::Check { file, json, redis_server, options }: &Command) -> ExitCode {
     let arguments: Vec<_> = [file].into_iter().chain(options).cloned().collect();
-    let (config, errors) = Config::check(&arguments);
+    let program = if *redis_server { Program::RedisServer } else { Program::Server };
+    let (config, errors) = Config::check_for(program, &arguments);
     let (mut errors, mut warnings): (Vec<_>, Vec<_>) =
         (errors.iter().map(ToString::to_string).collect(), Vec::new());
     if let Some(config) = &config {
+        if *redis_server && let Err(error) = std::env::set_current_dir(&config.settings().dir) {
+            errors.push(format!("option 'dir': {error}"));
+        }
         warnings = config.without_effect().into_iter().map(no_effect).collect();
         warnings.extend(config.warnings());
         warnings.extend(config.memory_rules().reservation_warning());
