@@ -39,7 +39,7 @@ impl Login {
     /// A builder for the server at `address`, with any login and TLS settings of `given`. Flags override them.
     #[doc(hidden)]
     pub fn builder_like(&self, given: &ToolAddress, address: &str) -> Result<Builder, tls::Error> {
-        let mut builder = given.builder.clone();
+        let mut builder = Builder::clone(&given.builder);
         builder.options.seeds = vec![address.into()];
         // Tools work on all databases.
         builder.options.database = None;

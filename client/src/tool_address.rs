@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use clap::builder::{TypedValueParser, ValueParserFactory};
 
@@ -10,8 +11,12 @@ use crate::{Builder, Client, Error, ErrorKind};
 /// `host:port`, a Unix socket, or a URL with its login.
 #[derive(Clone)]
 pub struct ToolAddress {
-    pub(crate) builder: Builder,
+    pub(crate) builder: Box<Builder>,
 }
+
+// The released argument types have these traits. Only a builder's callbacks lack them, and a URL gives it none.
+impl UnwindSafe for ToolAddress {}
+impl RefUnwindSafe for ToolAddress {}
 
 impl ToolAddress {
     /// The error does not quote a URL, which may hold a password.
@@ -21,14 +26,14 @@ impl ToolAddress {
             if builder.options.sentinel.is_some() {
                 return Err("give the address of a node, not of a Sentinel port".to_owned());
             }
-            return Ok(Self { builder });
+            return Ok(Self { builder: builder.into() });
         }
         let has_port =
             text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
         let is_socket = text.starts_with('/')
             && std::fs::metadata(text).is_ok_and(|file| !file.is_file() && !file.is_dir());
         if has_port || is_socket {
-            return Ok(Self { builder: Client::builder([text]) });
+            return Ok(Self { builder: Client::builder([text]).into() });
         }
         Err(format!(
             "'{text}' is no address; expected a host and a port, such as 127.0.0.1:7001, or a redis:// URL"
