@@ -104,6 +104,11 @@ def users():
     (dropin.data / "link").symlink_to("../etc/passwd")
     start(dropin).stop()
     assert (dropin.data / "link").stat().st_uid == 0
+    # The server's user can replace a file in /data by a link.
+    write(dropin, "etc/secret", "", 0o600)
+    (dropin.data / "a.conf").symlink_to("../etc/secret")
+    assert "cannot read the configuration" in Container(dropin, "redis-server a.conf").output(1)
+    assert (dropin.root / "etc/secret").stat().st_uid == 0
 
 
 def shared_volumes():

@@ -59,6 +59,8 @@ give_data() { # arguments of the server
 
 give_configuration() { # file
   if [[ ! -f $1 ]] || "${become[@]}" test -r "$1"; then return; fi
+  # The server's user may have planted a link to any file.
+  [[ $(realpath "$1") == "$(realpath --no-symlinks "$1")" ]] || return
   give "$(realpath "$1")"
   local directory
   directory=$(dirname "$1")
