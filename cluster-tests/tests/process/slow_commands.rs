@@ -7,6 +7,9 @@ use nuthatch_harness::{Connection, Server, TIMEOUT, eventually};
 
 use crate::SERVER;
 
+/// LCS refuses texts whose table would exceed `proto-max-bulk-len`.
+const LONGEST_LCS_TEXT: usize = 11_000;
+
 /// Whether a reply has begun to arrive.
 fn is_answered(connection: &Connection) -> bool {
     let socket = connection.stream();
@@ -33,7 +36,6 @@ fn requests_for_a_busy_slot_are_deferred_and_then_run_once() {
     // Each connection gets a thread of its own.
     let server = Server::standalone(SERVER, &["--io-threads", "8"]);
     let [mut slow, mut client, mut observer] = [(); 3].map(|()| server.connect());
-    slow.run("SETRANGE {a}text 3000 x");
     let mut increments = 0;
     for request in [
         &["INCR {a}count"][..],
@@ -50,7 +52,11 @@ fn requests_for_a_busy_slot_are_deferred_and_then_run_once() {
         &["INFO keyspace"],
     ] {
         let (last, queued) = request.split_last().expect("it has a command");
+        let mut length = 2_000;
         eventually(last, || {
+            // A request is deferred only after a short wait, which LCS must outlast on any machine.
+            length = (length * 3 / 2).min(LONGEST_LCS_TEXT);
+            slow.run(&format!("SET {{a}}text {}", "x".repeat(length)));
             for line in queued {
                 client.run(line);
             }
@@ -59,7 +65,7 @@ fn requests_for_a_busy_slot_are_deferred_and_then_run_once() {
             client.send_line(last);
             let was_deferred = is_deferred(&mut observer, &client);
             assert_eq!(client.frame().expect("it is answered").as_error(), None, "{last}");
-            assert_eq!(slow.reply(), ":3001");
+            assert_eq!(slow.reply(), format!(":{length}"));
             increments += usize::from(request.concat().contains("INCR"));
             was_deferred
         });
