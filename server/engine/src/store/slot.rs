@@ -28,7 +28,6 @@ use super::entry::{Entry, ValueRef};
 use super::mark::Mark;
 use super::meter::{Hooks, Meter};
 use super::stamp::{Stamp, Used};
-use super::standing::Standing;
 use super::table::{self, Table};
 use crate::base::notice::Classes;
 use crate::base::{prefetch, work};
@@ -153,14 +152,8 @@ fn renew(cx: &mut Context<'_>, hasher: &KeyHash, db: usize, entry: &mut Entry) {
         return;
     }
     let uses = hasher.uses(db);
-    let before = || hasher.usage(db, entry, uses, cx.now);
-    let stamp = match uses {
-        Uses::Time => Stamp::time(cx.now),
-        Uses::Count(law) => before().counted(cx.now, law, cx.rng),
-        Uses::Density => hasher.queues(db).use_adaptive(before(), cx.rng),
-        Uses::Queue => Standing::used(before()),
-    };
-    entry.set_used(stamp);
+    let before = hasher.usage(db, entry, uses, cx.now);
+    entry.set_used(before.renewed(uses, hasher.queues(db), cx.now, cx.rng));
 }
 
 fn show_hidden_fields(hasher: &KeyHash, entry: &mut Entry) {
@@ -604,12 +597,7 @@ impl SlotData {
         let meter = self.meter(key.hasher, at);
         key.hasher.compression.insert(at.db, &mut entry);
         meter.insert(&entry);
-        entry.set_stamp(match key.hasher.uses(at.db) {
-            Uses::Time => Stamp::time(cx.now),
-            Uses::Count(_) => Stamp::first(cx.now),
-            Uses::Density => key.hasher.queues(at.db).join_adaptive(key.hash),
-            Uses::Queue => key.hasher.queues(at.db).join(key.hash),
-        });
+        entry.set_stamp(Stamp::initial(key.hasher.uses(at.db), key.hasher.queues(at.db), key.hash, cx.now));
         self.count_deadline(None, entry.deadline());
         self.count_field_deadlines(false, entry.has_field_deadlines());
         if entry.kind() == Some(Kind::Stream) {

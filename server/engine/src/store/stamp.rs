@@ -154,6 +154,28 @@ impl Stamp {
         }
     }
 
+    /// The usage bits of a new key.
+    #[inline]
+    pub(crate) fn initial(uses: Uses, queues: &Queues, hash: u64, now: Timestamp) -> Self {
+        match uses {
+            Uses::Time => Self::time(now),
+            Uses::Count(_) => Self::first(now),
+            Uses::Density => queues.join_adaptive(hash),
+            Uses::Queue => queues.join(hash),
+        }
+    }
+
+    /// The usage bits after another use of the key.
+    #[inline]
+    pub(crate) fn renewed(self, uses: Uses, queues: &Queues, now: Timestamp, rng: &mut Rng) -> Self {
+        match uses {
+            Uses::Time => Self::time(now),
+            Uses::Count(law) => self.counted(now, law, rng),
+            Uses::Density => queues.use_adaptive(self, rng),
+            Uses::Queue => Standing::used(self),
+        }
+    }
+
     /// That time.
     #[inline]
     pub(crate) fn time(now: Timestamp) -> Self {

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use super::density::{FREQUENCY_MAX, Model};
 use super::stamp::{Kind, Stamp, Used};
+use super::tuning::Uses;
 use crate::base::rng::Rng;
 
 const SINCE_BITS: u32 = 21;
@@ -166,6 +167,15 @@ impl Queues {
             && let Some((place, mark)) = self.place(hash)
         {
             place.store(mark, Relaxed);
+        }
+    }
+
+    /// Sizes the history of evicted keys for a cache of `keys` keys.
+    pub(crate) fn resize(&self, uses: Uses, keys: u64) {
+        match uses {
+            Uses::Queue => self.suit(keys),
+            Uses::Density => self.model().resize(keys),
+            Uses::Time | Uses::Count(_) => {}
         }
     }
 

@@ -20,7 +20,7 @@ mod sample;
 
 pub use chart::Chart;
 pub use in_use::KeysInUse;
-use sample::Candidate;
+use policy::Verdict;
 
 use crate::base::notice::Classes;
 use crate::engine::Engine;
@@ -96,7 +96,13 @@ pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &
             engine.hash().compression.note_eviction(chart.db, false);
             return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
         };
-        if !eviction.first.confirm(engine, chart, (&candidate, &key), chances > 0, cx.rng) {
+        let queues = engine.hash().queues(candidate.place.db);
+        let verdict =
+            eviction.first.confirm(queues, &candidate, chances > 0, cx.rng, || chart.advance_clock(queues));
+        if let Verdict::Keep(stamp) = verdict {
+            if let Some(mut slot) = chart.lock(engine, candidate.place) {
+                slot.set_stamp(engine.hash(), &key, stamp);
+            }
             chances -= 1;
             continue;
         }

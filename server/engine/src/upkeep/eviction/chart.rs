@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use nuthatch_proto::slot::SLOT_COUNT;
 
 use super::KeysInUse;
-use super::{Among, Candidate, Eviction, policy};
+use super::sample::Candidate;
+use super::{Among, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::slot::{Gate, Place, SlotData};
 use crate::store::standing::Queues;
-use crate::store::tuning::Uses;
 use crate::store::weights::Counts;
 
 /// A chart serves for this part of the keys it knows of.
@@ -182,11 +182,7 @@ impl Chart {
         self.counts = Some(Arc::new(counts));
         let db = self.db.unwrap_or(0);
         if keys > 0 && self.in_use.is_none() {
-            match engine.hash().uses(db) {
-                Uses::Queue => engine.hash().queues(db).suit(keys),
-                Uses::Density => engine.hash().queues(db).model().resize(keys),
-                Uses::Time | Uses::Count(_) => {}
-            }
+            engine.hash().queues(db).resize(engine.hash().uses(db), keys);
         }
     }
 }

@@ -8,12 +8,14 @@ mod ttl;
 
 use nuthatch_proto::ids::Timestamp;
 
-use super::sample::Candidate;
-use super::{Chart, First};
+use super::First;
+use super::sample::{Candidate, EXPIRED};
 use crate::base::rng::Rng;
-use crate::engine::Engine;
+use crate::store::account::cost;
 use crate::store::entry::Entry;
-use crate::store::stamp::Stamp;
+use crate::store::stamp::{Counting, Stamp};
+use crate::store::standing::Queues;
+use crate::value::Kind;
 
 /// How many keys a policy with queues looks at, at least: with fewer it finds the front of a queue too rarely.
 const QUEUE_SAMPLES: usize = 16;
@@ -23,6 +25,37 @@ const QUEUE_SAMPLES: usize = 16;
 pub(super) struct State {
     s3fifo: s3fifo::State,
     adaptive: adaptive::State,
+}
+
+/// What a policy may ask about a key, besides its usage bits.
+pub(in crate::upkeep) trait Rankable {
+    fn cost(&self) -> u64;
+    fn is_string(&self) -> bool;
+    fn expiry(&self) -> Option<Timestamp>;
+}
+
+impl Rankable for Entry {
+    #[inline]
+    fn cost(&self) -> u64 {
+        cost(self) as u64
+    }
+
+    #[inline]
+    fn is_string(&self) -> bool {
+        self.kind() == Some(Kind::String)
+    }
+
+    #[inline]
+    fn expiry(&self) -> Option<Timestamp> {
+        self.deadline()
+    }
+}
+
+/// What becomes of the candidate with the highest rank.
+pub(super) enum Verdict {
+    Evict,
+    /// The key stays, with these usage bits.
+    Keep(Stamp),
 }
 
 impl First {
@@ -43,28 +76,31 @@ impl First {
         }
     }
 
-    /// Tells the policy that a candidate is about to go. Returns false if it stays instead, which `may_stay` allows.
-    pub(super) fn confirm(
+    /// Tells the policy that a candidate is about to go. Only with `may_stay` can the policy keep it.
+    pub(super) fn confirm<P>(
         self,
-        engine: &Engine,
-        chart: &mut Chart,
-        (candidate, key): (&Candidate, &[u8]),
+        queues: &Queues,
+        candidate: &Candidate<P>,
         may_stay: bool,
         rng: &mut Rng,
-    ) -> bool {
+        advance_clock: impl FnOnce(),
+    ) -> Verdict {
         match self {
             Self::LeastRecent | Self::LeastFrequent | Self::Soonest | Self::Any => {}
-            Self::Unpromising => return s3fifo::confirm(engine, candidate, key, chart, may_stay),
-            Self::LeastDense => adaptive::confirm(engine, chart, candidate, rng),
+            Self::Unpromising => return s3fifo::confirm(queues, candidate, may_stay, advance_clock),
+            Self::LeastDense => {
+                advance_clock();
+                adaptive::confirm(queues, candidate, rng);
+            }
         }
-        true
+        Verdict::Evict
     }
 }
 
 /// A policy at work on one sample.
 pub(super) enum Ranker<'a> {
     Lru,
-    Lfu,
+    Lfu(Counting),
     Ttl,
     Random,
     S3Fifo(s3fifo::Ranker),
@@ -72,40 +108,43 @@ pub(super) enum Ranker<'a> {
 }
 
 impl<'a> Ranker<'a> {
-    pub(super) fn new(engine: &'a Engine, first: First, chart: &Chart, rng: &mut Rng) -> Self {
+    pub(super) fn new(
+        first: First,
+        state: &State,
+        queues: &'a Queues,
+        counting: Counting,
+        rng: &mut Rng,
+    ) -> Self {
         match first {
             First::LeastRecent => Self::Lru,
-            First::LeastFrequent => Self::Lfu,
+            First::LeastFrequent => Self::Lfu(counting),
             First::Soonest => Self::Ttl,
             First::Any => Self::Random,
-            First::Unpromising => Self::S3Fifo(s3fifo::Ranker::new(&chart.policy.s3fifo)),
-            First::LeastDense => Self::Adaptive(adaptive::Ranker::new(engine, chart, rng)),
+            First::Unpromising => Self::S3Fifo(s3fifo::Ranker::new(&state.s3fifo)),
+            First::LeastDense => Self::Adaptive(adaptive::Ranker::new(&state.adaptive, queues, rng)),
         }
     }
 
+    /// `queues` are those of the key's database. An expired key has the highest rank.
     #[inline]
-    pub(super) fn rank(
-        &mut self,
-        engine: &Engine,
-        db: usize,
-        entry: &Entry,
-        usage: Stamp,
-        now: Timestamp,
-    ) -> u64 {
+    pub(super) fn rank(&mut self, queues: &Queues, key: &impl Rankable, usage: Stamp, now: Timestamp) -> u64 {
+        if key.expiry().is_some_and(|expiry| expiry <= now) {
+            return EXPIRED;
+        }
         match self {
             Self::Lru => lru::rank(usage, now),
-            Self::Lfu => lfu::rank(usage, engine.hash().tuned.counting(), now),
-            Self::Ttl => ttl::rank(entry),
+            Self::Lfu(counting) => lfu::rank(usage, *counting, now),
+            Self::Ttl => ttl::rank(key.expiry()),
             Self::Random => 0,
-            Self::S3Fifo(ranker) => ranker.rank(engine.hash().queues(db), usage),
-            Self::Adaptive(ranker) => ranker.rank(entry, usage),
+            Self::S3Fifo(ranker) => ranker.rank(queues, usage),
+            Self::Adaptive(ranker) => ranker.rank(key, usage),
         }
     }
 
     /// Ends a sample from which so many keys will be evicted.
     pub(super) fn finish(self, state: &mut State, evictions: usize) {
         match self {
-            Self::Lru | Self::Lfu | Self::Ttl | Self::Random => {}
+            Self::Lru | Self::Lfu(_) | Self::Ttl | Self::Random => {}
             Self::S3Fifo(ranker) => ranker.finish(&mut state.s3fifo),
             Self::Adaptive(ranker) => ranker.finish(&mut state.adaptive, evictions),
         }

@@ -28,7 +28,7 @@ const BATCH_MAX: usize = 16;
 /// The least that each further eviction adds to a sample.
 const BATCHED_SAMPLES: usize = 6;
 /// Bounds the memory of a sample, whatever `maxmemory-samples` is.
-const CANDIDATES_MAX: usize = 256;
+pub(super) const CANDIDATES_MAX: usize = 256;
 
 /// How many slots are prefetched together.
 const DRAWS_MAX: usize = 16;
@@ -40,7 +40,7 @@ const MISSES_MAX: usize = 8;
 /// For how many evictions keys are drawn independently after a tagged key was chosen.
 const INDEPENDENT_SAMPLES: u32 = 256;
 /// Neighbours are sampled in whole buckets, about this many more than asked for. Independent samples are as large.
-const BUCKET_SURPLUS: usize = 3;
+pub(super) const BUCKET_SURPLUS: usize = 3;
 
 /// Where few keys have an expiry time, a sample for a volatile policy passes over the others. After so many it serves one eviction only.
 const PASSED_MAX: usize = 4096;
@@ -55,20 +55,20 @@ type Key = SmallVec<[u8; 64]>;
 
 /// A key that may go, as it was when sampled.
 #[derive(Debug)]
-pub(super) struct Candidate {
-    pub(super) place: Place,
+pub(super) struct Candidate<P = Place> {
+    pub(super) place: P,
     pub(super) hash: u64,
     /// Its usage bits as they are stored, and in the form of the policy.
-    stamp: Stamp,
+    pub(super) stamp: Stamp,
     pub(super) usage: Stamp,
-    expiry: Option<Timestamp>,
+    pub(super) expiry: Option<Timestamp>,
     /// The higher, the sooner it goes.
     pub(super) staleness: u64,
 }
 
 impl Eviction {
     /// How many evictions a sample serves, and how many keys it has.
-    fn batch(self, keys: u64) -> (usize, usize) {
+    pub(super) fn batch(self, keys: u64) -> (usize, usize) {
         let each = self.samples.max(BATCHED_SAMPLES);
         let most = ((keys / KEYS_PER_CANDIDATE) as usize).min(CANDIDATES_MAX / each).clamp(1, BATCH_MAX);
         let batch = if self.first.batches() { most } else { 1 };
@@ -105,8 +105,8 @@ impl Draw {
 }
 
 /// Keeps the `count` stalest, the stalest last.
-fn keep_stalest(candidates: &mut Vec<Candidate>, count: usize) {
-    let rank = |candidate: &Candidate| candidate.staleness;
+pub(super) fn keep_stalest<P>(candidates: &mut Vec<Candidate<P>>, count: usize) {
+    let rank = |candidate: &Candidate<P>| candidate.staleness;
     if candidates.len() > count {
         candidates.select_nth_unstable_by_key(count - 1, |candidate| std::cmp::Reverse(rank(candidate)));
         candidates.truncate(count);
@@ -171,7 +171,9 @@ impl Engine {
     fn sample(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) {
         let (mut batch, samples) = eviction.batch(chart.keys());
         let samples = samples.saturating_add(if chart.independent > 0 { BUCKET_SURPLUS } else { 0 });
-        let mut ranker = Ranker::new(self, eviction.first, chart, cx.rng);
+        let queues = self.hash().queues(chart.db.unwrap_or(0));
+        let mut ranker =
+            Ranker::new(eviction.first, &chart.policy, queues, self.hash().tuned.counting(), cx.rng);
         let mut seen = 0;
         let mut misses = 0;
         let mut passed = 0;
@@ -188,16 +190,14 @@ impl Engine {
                 }
                 misses += 1;
                 let uses = self.hash().uses(place.db);
+                let queues = self.hash().queues(place.db);
                 let Some(slot) = chart.lock(self, place) else { continue };
                 passed += draw.visit(&slot, eviction.among, |entry| {
                     misses = 0;
                     seen += 1;
                     let usage = self.hash().usage(place.db, entry, uses, cx.now);
                     let expiry = entry.deadline();
-                    let staleness = match expiry {
-                        Some(expiry) if expiry <= cx.now => EXPIRED,
-                        Some(_) | None => ranker.rank(self, place.db, entry, usage, cx.now),
-                    };
+                    let staleness = ranker.rank(queues, entry, usage, cx.now);
                     let hash = self.hash().of(entry.key());
                     if chart.spares(self, &slot, entry.key(), hash) {
                         return;

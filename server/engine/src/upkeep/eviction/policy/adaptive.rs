@@ -1,15 +1,11 @@
 //! `allkeys-adaptive`: the key with the lowest hit [density](crate::store::density) per byte goes first.
 
+use super::Rankable;
 use crate::base::rng::Rng;
-use crate::engine::Engine;
-use crate::store::account::cost;
 use crate::store::density::Model;
-use crate::store::entry::Entry;
 use crate::store::stamp::Stamp;
 use crate::store::standing::{Queues, Standing};
-use crate::upkeep::eviction::Chart;
 use crate::upkeep::eviction::sample::Candidate;
-use crate::value::Kind;
 
 /// Sizes within this factor of the mean count as equal, because preferring among them gains few hits.
 const SIMILAR_SIZE: f32 = 2.0;
@@ -34,22 +30,21 @@ pub(in crate::upkeep::eviction) struct Ranker<'a> {
 }
 
 impl<'a> Ranker<'a> {
-    pub(super) fn new(engine: &'a Engine, chart: &Chart, rng: &mut Rng) -> Self {
-        let queues = engine.hash().queues(chart.db.unwrap_or(0));
+    pub(super) fn new(state: &State, queues: &'a Queues, rng: &mut Rng) -> Self {
         let model = queues.model();
-        let mean_size = chart.policy.adaptive.mean_size.max(1.0);
+        let mean_size = state.mean_size.max(1.0);
         Self { queues, model, is_recorded: model.records(rng), mean_size, inverse_sizes: 0.0, seen: 0 }
     }
 
     #[inline]
-    pub(super) fn rank(&mut self, entry: &Entry, usage: Stamp) -> u64 {
+    pub(super) fn rank(&mut self, key: &impl Rankable, usage: Stamp) -> u64 {
         let position = Standing::of(usage);
         let frequency = position.frequency();
         let age = self.queues.age(position);
         if self.is_recorded {
             self.model.record_sample(frequency, age);
         }
-        let size = cost(entry) as f32;
+        let size = key.cost() as f32;
         self.inverse_sizes += size.recip();
         self.seen += 1;
 
@@ -58,7 +53,7 @@ impl<'a> Ranker<'a> {
         // The model counts one hit per tick, and starts from a guess. So it underrates a busy key, whose size then must not count.
         if age <= frequency.max(1) {
             weight = weight.min(1.0);
-        } else if entry.kind() != Some(Kind::String) {
+        } else if !key.is_string() {
             weight = weight.min(COLLECTION_WEIGHT_MAX);
         }
         // Positive floats order like their bits.
@@ -77,8 +72,6 @@ impl<'a> Ranker<'a> {
     }
 }
 
-pub(super) fn confirm(engine: &Engine, chart: &mut Chart, candidate: &Candidate, rng: &mut Rng) {
-    let queues = engine.hash().queues(chart.db.unwrap_or(0));
-    chart.advance_clock(queues);
+pub(super) fn confirm<P>(queues: &Queues, candidate: &Candidate<P>, rng: &mut Rng) {
     queues.model().remember(candidate.hash, Standing::of(candidate.usage).frequency(), rng);
 }

@@ -3,10 +3,9 @@
 //! A used key moves to the back of the main queue instead. Over five traces that comes within a point of real queues (`hit-ratio`
 //! in benches), and needs no memory but that of the keys that left lately.
 
-use crate::engine::Engine;
+use super::Verdict;
 use crate::store::stamp::Stamp;
 use crate::store::standing::{Queues, Standing};
-use crate::upkeep::eviction::Chart;
 use crate::upkeep::eviction::sample::{Candidate, EXPIRED};
 
 /// The share of keys that may be newcomers.
@@ -43,26 +42,20 @@ impl Ranker {
     }
 }
 
-/// Returns whether the candidate goes.
-pub(super) fn confirm(
-    engine: &Engine,
-    candidate: &Candidate,
-    key: &[u8],
-    chart: &mut Chart,
+pub(super) fn confirm<P>(
+    queues: &Queues,
+    candidate: &Candidate<P>,
     may_stay: bool,
-) -> bool {
+    advance_clock: impl FnOnce(),
+) -> Verdict {
     if candidate.staleness == EXPIRED {
-        return true;
+        return Verdict::Evict;
     }
-    let queues = engine.hash().queues(candidate.place.db);
     let position = Standing::of(candidate.usage);
     if position.uses > 0 && may_stay {
-        if let Some(mut slot) = chart.lock(engine, candidate.place) {
-            slot.set_stamp(engine.hash(), key, queues.go_on(position));
-        }
-        return false;
+        return Verdict::Keep(queues.go_on(position));
     }
-    chart.advance_clock(queues);
+    advance_clock();
     queues.leave(position, candidate.hash);
-    true
+    Verdict::Evict
 }
