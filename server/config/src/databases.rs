@@ -17,6 +17,9 @@ const POLICY: &str = "database-maxmemory-policy";
 /// How many keys are counted at once when accounting is turned on. The node counts the rest in the background.
 const FIRST_COUNT: usize = 100_000;
 
+/// Each key group is a label of several metrics.
+const KEY_GROUPS_MAX: usize = 64;
+
 /// The rules of one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -47,9 +50,16 @@ pub struct MemoryRules {
     pub(crate) default: DatabaseRules,
     compresses: bool,
     pub(crate) process: ProcessMemory,
+    key_groups: Vec<String>,
 }
 
 impl MemoryRules {
+    /// The patterns of `key-groups`.
+    #[doc(hidden)]
+    pub fn key_groups(&self) -> &[String] {
+        &self.key_groups
+    }
+
     /// The eviction policies in use.
     pub fn evictions(&self) -> impl Iterator<Item = Eviction> {
         self.in_use().filter_map(|rules| rules.eviction)
@@ -144,7 +154,16 @@ impl Values {
                 format!("{reserved} bytes in all exceed 'maxmemory', which is {maxmemory}"),
             );
         }
+        let key_groups: Vec<_> = self.text("key-groups").split_whitespace().map(str::to_owned).collect();
+        if key_groups.len() > KEY_GROUPS_MAX {
+            let count = key_groups.len();
+            return conflict(
+                "key-groups",
+                format!("{count} patterns are more than the {KEY_GROUPS_MAX} allowed"),
+            );
+        }
         Ok(MemoryRules {
+            key_groups,
             databases,
             reserved,
             default,

@@ -40,6 +40,7 @@ use crate::store::reclaim::Debt;
 use crate::store::shared::KeyHash;
 use crate::store::slot::{Gate, Hashed, Place, SlotData, SlotRef};
 use crate::store::table::Table;
+use crate::store::trace::{Action, KeyId};
 use crate::store::tuning::Tuning;
 use crate::store::weights::LatestCounts;
 
@@ -389,6 +390,8 @@ impl Engine {
             tables.extend(removed.filter(|table| table.len() > 0));
             self.hash.compression.reset(db);
         }
+        let action = if databases.len() == 1 { Action::Flush } else { Action::FlushAll };
+        self.hash.trace.push(KeyId::new(0, databases.start), cx.now, action, None, &[]);
         self.hash.reclaim.tables(tables);
         cx.sink().part();
         self.tell_observer(|observer| observer.all_changed());
@@ -410,7 +413,9 @@ impl Engine {
     /// is left to the caller, unless a running snapshot still needs them.
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
         let place = Place { db, slot };
-        flush_locked(cx, self, place, self.existing_slot(place)?.lock())
+        let removed = flush_locked(cx, self, place, self.existing_slot(place)?.lock())?;
+        self.hash.trace.note_bulk_change();
+        Some(removed)
     }
 
     /// Removes keys of a slot that somebody has seen to be past their deadline.

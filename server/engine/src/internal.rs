@@ -40,6 +40,15 @@ pub use crate::upkeep::compression::{CompressionStats, Compressor, Demand, Press
 pub use crate::upkeep::eviction::{Eviction, First, KeysInUse, evict};
 pub use crate::upkeep::expiry::Expired;
 
+/// The simulation of other cache sizes.
+pub mod insight {
+    pub use crate::store::trace::{KeyId, NAME_HEAD};
+    pub use crate::upkeep::insight::{
+        CAUSES, Counts, FACTORS, Logged, MISSES_MIN, Memory, NameLog, Period, REAL_SIZE, ScannedKey,
+        Simulation,
+    };
+}
+
 #[doc(hidden)]
 impl<'a> Context<'a> {
     /// A context whose effects go to a current sink. Its `effects` field is not used.
@@ -80,6 +89,11 @@ impl Engine {
     pub fn track_uses(&self, db: usize, uses: Uses) {
         self.hash().set_uses(db, Some(uses));
         self.hash().set_adaptive(db, uses == Uses::Density);
+    }
+
+    /// What is remembered of the use of a database's keys.
+    pub fn uses(&self, db: usize) -> Uses {
+        self.hash().uses(db)
     }
 
     /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.

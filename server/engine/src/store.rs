@@ -30,6 +30,7 @@ pub(crate) mod standing;
 pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod touched;
+pub(crate) mod trace;
 pub(crate) mod tuning;
 pub(crate) mod waiter;
 pub(crate) mod weights;

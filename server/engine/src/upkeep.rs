@@ -6,4 +6,5 @@ pub(crate) mod compression;
 pub(crate) mod defrag;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
+pub(crate) mod insight;
 mod statistics;

@@ -31,6 +31,7 @@ use crate::store::shared::KeyHash;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
 pub(crate) use crate::store::slot::{Guard, NewDeadline};
 use crate::store::stamp::Used;
+use crate::store::trace::{Action, KeyId};
 use crate::store::tuning::Tuned;
 use crate::value::{Collection, Hash, Limits, Object, is_hash};
 
@@ -94,20 +95,36 @@ enum Lookup {
 /// A value of more bytes is not told again when it is renamed within its slot.
 const RETOLD_MAX: usize = 1024;
 
-#[inline]
-fn count_lookup(cx: &mut Context<'_>, meter: Meter<'_>, is_hit: bool) {
-    if is_hit {
-        cx.stats.keyspace_hits += 1;
-    } else {
-        cx.stats.keyspace_misses += 1;
-    }
-    meter.count(if is_hit { Event::Hit } else { Event::Miss });
+/// `action` is [`Action::Hit`] or [`Action::Peek`].
+#[inline(always)]
+fn count_hit(cx: &mut Context<'_>, meter: Meter<'_>, key: Hashed<'_>, action: Action) {
+    cx.stats.keyspace_hits += 1;
+    meter.count(Event::Hit);
+    key.trace(cx.now, meter.db(), action, None);
+    draw_read(cx, key, Action::RandomHit, cx.stats.keyspace_hits);
 }
 
 #[inline]
-fn tell_miss(cx: &mut Context<'_>, meter: Meter<'_>, at: Place, key: &[u8]) {
-    count_lookup(cx, meter, false);
-    cx.notify(at.db, Classes::KEY_MISS, "keymiss", key);
+fn count_miss(cx: &mut Context<'_>, meter: Meter<'_>, key: Hashed<'_>) {
+    cx.stats.keyspace_misses += 1;
+    meter.count(Event::Miss);
+    key.trace(cx.now, meter.db(), Action::Miss, None);
+    draw_read(cx, key, Action::RandomMiss, cx.stats.keyspace_misses);
+}
+
+/// Reports some of all reads. Unlike the sample of keys, they show the share of a hot key.
+#[inline(always)]
+fn draw_read(cx: &Context<'_>, key: Hashed<'_>, action: Action, count: u64) {
+    let trace = &key.hasher.trace;
+    if trace.draws(key.hash, count.wrapping_add(cx.now.0)) {
+        trace.push(KeyId::new(key.hash, 0), cx.now, action, None, key.bytes);
+    }
+}
+
+#[inline]
+fn tell_miss(cx: &mut Context<'_>, meter: Meter<'_>, key: Hashed<'_>) {
+    count_miss(cx, meter, key);
+    cx.notify(meter.db(), Classes::KEY_MISS, "keymiss", key.bytes);
 }
 
 /// Tells the sink of the changes a handler makes to one collection.
@@ -359,10 +376,10 @@ impl<'a> LockedSlots<'a> {
         let (at, slot) = self.at(self.db, key);
         let meter = slot.meter(hashed.hasher, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
-            tell_miss(cx, meter, at, key);
+            tell_miss(cx, meter, hashed);
             return None;
         };
-        count_lookup(cx, meter, true);
+        count_hit(cx, meter, hashed, Action::Hit);
         Some(entry)
     }
 
@@ -371,12 +388,12 @@ impl<'a> LockedSlots<'a> {
         let hashed = self.hashed(key);
         let (at, slot) = self.at(self.db, key);
         let meter = slot.meter(hashed.hasher, at);
-        let entry = slot.unused(cx, hashed, at);
+        let entry = slot.unused(cx, hashed, at).map(|entry| &*entry);
         match entry {
-            Some(_) => count_lookup(cx, meter, true),
-            None => tell_miss(cx, meter, at, key),
+            Some(_) => count_hit(cx, meter, hashed, Action::Peek),
+            None => tell_miss(cx, meter, hashed),
         }
-        entry.map(|entry| &*entry)
+        entry
     }
 
     /// The live entry at a key, for somebody who asks about it: no use, and neither a hit nor a miss.
@@ -390,9 +407,13 @@ impl<'a> LockedSlots<'a> {
     pub(crate) fn inspected_entry(&mut self, cx: &mut Context<'_>, key: &[u8]) -> Option<&Entry> {
         let hashed = self.hashed(key);
         let (at, slot) = self.at(self.db, key);
-        let (meter, entry) = (slot.meter(hashed.hasher, at), slot.unused(cx, hashed, at));
-        count_lookup(cx, meter, entry.is_some());
-        entry.map(|entry| &*entry)
+        let meter = slot.meter(hashed.hasher, at);
+        let entry = slot.unused(cx, hashed, at).map(|entry| &*entry);
+        match entry {
+            Some(_) => count_hit(cx, meter, hashed, Action::Peek),
+            None => count_miss(cx, meter, hashed),
+        }
+        entry
     }
 
     /// What is tuned in the engine.
@@ -439,12 +460,12 @@ impl<'a> LockedSlots<'a> {
         let meter = slot.meter(hashed.hasher, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
             if lookup == Lookup::Counted {
-                tell_miss(cx, meter, at, key);
+                tell_miss(cx, meter, hashed);
             }
             return Ok(None);
         };
         if lookup == Lookup::Counted {
-            count_lookup(cx, meter, true);
+            count_hit(cx, meter, hashed, Action::Hit);
             if entry.encoding().is_some() {
                 meter.change_as(None, entry, |entry| hashed.hasher.compression.read(at.db, cx.now, entry));
             }
@@ -518,9 +539,11 @@ impl<'a> LockedSlots<'a> {
         let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
         let result = meter.change_collection(cx.now, entry, |collection| change(collection, &emitter));
         let result = result.ok_or(CommandError::WrongType)?;
+        hashed.trace(cx.now, place.db, Action::Write, Some(entry));
         let Some(object) = entry.object_mut() else { return Ok(Some(result)) };
         if object.is_empty() {
             slot.remove(hashed, place);
+            hashed.trace(cx.now, place.db, Action::Delete, None);
             cx.notify(place.db, Classes::GENERIC, "del", key);
         } else if C::EXPIRES && (had_deadlines || object.expiring().is_some()) {
             let call = object.expiring_mut().and_then(|hash| hash.call(cx.now));
@@ -560,9 +583,11 @@ impl<'a> LockedSlots<'a> {
         let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
         let result = meter.change_collection(cx.now, entry, |collection| change(collection, &emitter));
         let result = result.ok_or(CommandError::WrongType)?;
+        hashed.trace(cx.now, place.db, Action::Write, Some(entry));
         let Some(object) = entry.object_mut() else { return Ok(result) };
         if object.is_empty() {
             slot.remove(hashed, place);
+            hashed.trace(cx.now, place.db, Action::Delete, None);
             cx.notify(place.db, Classes::GENERIC, "del", key);
         } else if had_deadlines {
             // They may have gone; none has come.
@@ -601,8 +626,18 @@ impl<'a> LockedSlots<'a> {
 
     /// Removes a key; whether it was there.
     pub(crate) fn delete(&mut self, cx: &mut Context<'_>, key: &[u8]) -> bool {
+        self.remove(cx, key, Action::Delete)
+    }
+
+    /// Removes a key to free memory. Returns whether it was there.
+    pub(crate) fn evict(&mut self, cx: &mut Context<'_>, key: &[u8]) -> bool {
+        self.remove(cx, key, Action::Evict)
+    }
+
+    fn remove(&mut self, cx: &mut Context<'_>, key: &[u8], action: Action) -> bool {
         let hashed = self.hashed(key);
         let (place, slot) = self.at(self.db, key);
+        hashed.trace(cx.now, place.db, action, None);
         let Some(entry) = slot.remove_live(cx, hashed, place) else { return false };
         hashed.hasher.discard(place, entry);
         place.emit(cx, Effect::Delete { key });
@@ -620,6 +655,9 @@ impl<'a> LockedSlots<'a> {
         let (place, slot) = self.at(self.db, key);
         let set = slot.set_deadline(hashed, place, deadline);
         if set {
+            if hashed.hasher.trace.samples(hashed.hash) {
+                hashed.trace(cx.now, place.db, Action::Expire, slot.get(hashed));
+            }
             place.emit(cx, Effect::Deadline { key, deadline });
             if let Some(deadline) = deadline {
                 self.engine.push_hint(cx, place, hashed.hash, deadline);
@@ -633,6 +671,7 @@ impl<'a> LockedSlots<'a> {
         let hashed = self.hashed(from);
         let (place, slot) = self.at(self.db, from);
         if let Some(mut entry) = slot.remove(hashed, place) {
+            hashed.trace(cx.now, place.db, Action::Delete, None);
             if db != place.db {
                 // A dictionary stays within its database.
                 entry.decompress();

@@ -35,6 +35,11 @@ impl<'a> Meter<'a> {
         self.hooks.contains(Hooks::ACCOUNT).then(|| self.hasher.account(self.at.db))
     }
 
+    #[inline]
+    pub(crate) fn db(self) -> usize {
+        self.at.db
+    }
+
     pub(crate) fn add(self, bytes: i64) {
         if let Some(account) = self.account().filter(|_| bytes != 0) {
             account.add(self.at.slot, bytes);

@@ -17,6 +17,7 @@ use crate::store::reclaim::Reclaim;
 use crate::store::slot::Place;
 use crate::store::stamp::{Kind, PolicyChange, Stamp, Used};
 use crate::store::standing::Queues;
+use crate::store::trace::Trace;
 use crate::store::tuning::{Tuned, Uses};
 
 /// A snapshot copies about so many bytes under a lock, and a larger value in several slices.
@@ -34,6 +35,7 @@ pub(crate) struct KeyHash {
     pub(crate) adopter: Mutex<Option<Arc<dyn Adopter>>>,
     pub(crate) occupied: Occupied,
     pub(crate) indexes: Indexes,
+    pub(crate) trace: Trace,
     /// For all databases, unless they are counted separately.
     queues: Queues,
     databases: Box<[PerDatabase]>,
@@ -69,6 +71,7 @@ impl KeyHash {
             adopter: Mutex::new(None),
             occupied: Occupied::default(),
             indexes: Indexes::default(),
+            trace: Trace::default(),
             queues: Queues::default(),
             databases: (0..databases).map(|_| PerDatabase::default()).collect(),
             counts_databases: AtomicBool::new(false),

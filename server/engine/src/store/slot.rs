@@ -29,6 +29,7 @@ use super::mark::Mark;
 use super::meter::{Hooks, Meter};
 use super::stamp::{Stamp, Used};
 use super::table::{self, Table};
+use super::trace::{Action, KeyId};
 use crate::base::notice::Classes;
 use crate::base::{prefetch, work};
 use crate::store::context::Context;
@@ -60,6 +61,17 @@ pub(crate) struct Hashed<'a> {
     pub(crate) bytes: &'a [u8],
     pub(crate) hash: u64,
     pub(crate) hasher: &'a KeyHash,
+}
+
+impl Hashed<'_> {
+    /// Reports an action on a sampled key, with the key's entry if the action has changed it.
+    #[inline(always)]
+    pub(crate) fn trace(self, now: Timestamp, db: usize, action: Action, entry: Option<&Entry>) {
+        if self.hasher.trace.samples(self.hash) {
+            let name = if action == Action::Miss { self.bytes } else { &[] };
+            self.hasher.trace.push(KeyId::new(self.hash, db), now, action, entry, name);
+        }
+    }
 }
 
 /// What the lock protects.
@@ -556,6 +568,7 @@ impl SlotData {
         {
             key.hasher.reclaim.entry(old);
         }
+        key.trace(cx.now, at.db, Action::Write, Some(entry));
         self.count_deadline(before, after);
         self.count_field_deadlines(had_fields, false);
         after
@@ -597,6 +610,9 @@ impl SlotData {
         let meter = self.meter(key.hasher, at);
         key.hasher.compression.insert(at.db, &mut entry);
         meter.insert(&entry);
+        if self.gate == Gate::Open {
+            key.trace(cx.now, at.db, Action::Write, Some(&entry));
+        }
         entry.set_stamp(Stamp::initial(key.hasher.uses(at.db), key.hasher.queues(at.db), key.hash, cx.now));
         self.count_deadline(None, entry.deadline());
         self.count_field_deadlines(false, entry.has_field_deadlines());
@@ -666,6 +682,8 @@ impl SlotData {
         let meter = self.meter(hasher, at);
         if let Some(entry) = self.table.get_mut(place) {
             meter.change_as(None, entry, change);
+            let key = Hashed { bytes: entry.key(), hash: hasher.of(entry.key()), hasher };
+            key.trace(Timestamp(0), at.db, Action::Resize, Some(entry));
         }
     }
 
@@ -739,6 +757,7 @@ impl SlotData {
         (other_hasher, there): (&KeyHash, Place),
     ) {
         let (leaving, arriving) = (self.meter(hasher, here).take(), other.meter(other_hasher, there).take());
+        hasher.trace.note_bulk_change();
         std::mem::swap(&mut self.table, &mut other.table);
         std::mem::swap(&mut self.expiring, &mut other.expiring);
         std::mem::swap(&mut self.deadlines, &mut other.deadlines);

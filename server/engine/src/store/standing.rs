@@ -142,6 +142,7 @@ impl Queues {
     }
 
     /// The stamp after another use under the adaptive policy. Uses within one tick count once.
+    #[inline]
     pub(crate) fn use_adaptive(&self, stamp: Stamp, rng: &mut Rng) -> Stamp {
         // The clock stands still until the cache is full.
         let Some(model) = self.model.get() else { return Standing::used(stamp) };

@@ -15,11 +15,13 @@
 
 mod chart;
 mod in_use;
+mod miniature;
 mod policy;
 mod sample;
 
 pub use chart::Chart;
 pub use in_use::KeysInUse;
+pub(super) use miniature::{Miniature, Rules};
 use policy::Verdict;
 
 use crate::base::notice::Classes;
@@ -133,7 +135,7 @@ impl Engine {
         }
         slots.slot(place).into_iter().for_each(|slot| self.preserve_evicted(place, slot, key));
         cx.touched.set_noting(slots.is_attended());
-        if slots.delete(cx, key) {
+        if slots.evict(cx, key) {
             cx.stats.evicted_keys += 1;
             slots
                 .slot(place)

@@ -10,6 +10,7 @@ use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::slot::Place;
+use crate::store::trace::Action;
 use crate::value::module::{Module, Variant};
 
 #[inline]
@@ -78,6 +79,7 @@ impl LockedSlots<'_> {
         let Some(entry) = slot.live(cx, hashed, place) else { return Ok(None) };
         let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
         let result = meter.change(entry, |entry| Some(change(T::of_mut(entry.module_mut()?)?, &emitter)));
+        hashed.trace(cx.now, place.db, Action::Write, Some(entry));
         result.map(Some).ok_or(CommandError::WrongType)
     }
 

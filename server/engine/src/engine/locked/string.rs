@@ -1,6 +1,6 @@
 //! How commands read and edit strings, which may be compressed.
 
-use super::{LockedSlots, count_lookup, tell_miss};
+use super::{LockedSlots, count_hit, tell_miss};
 use crate::base::error::CommandError;
 use crate::store::codec::Buffer;
 use crate::store::compression::{Compression, LENGTHS};
@@ -8,7 +8,8 @@ use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Entry, Origin, Plain, Streak};
 use crate::store::meter::Meter;
-use crate::store::slot::Place;
+use crate::store::slot::{Hashed, Place};
+use crate::store::trace::Action;
 use crate::value::Kind;
 
 /// The zeros at the start of a new string stay out of its effects in steps of this length.
@@ -16,7 +17,7 @@ static PADDING: [u8; 16 * 1024] = [0; 16 * 1024];
 
 /// A string that is in the store, to change it.
 pub(crate) struct StringMut<'s> {
-    key: &'s [u8],
+    key: Hashed<'s>,
     entry: &'s mut Entry,
     /// A compressed string stays so until it is edited.
     decompressed: Option<Buffer>,
@@ -68,7 +69,8 @@ impl StringMut<'_> {
     pub(crate) fn replace(&mut self, cx: &Context<'_>, value: &[u8]) {
         let deadline = self.entry.deadline();
         self.edit(|entry| entry.set_string(value, deadline));
-        self.place.emit(cx, Effect::Set { key: self.key, value, deadline });
+        self.key.trace(cx.now, self.place.db, Action::Write, Some(self.entry));
+        self.place.emit(cx, Effect::Set { key: self.key.bytes, value, deadline });
     }
 
     /// Says how the string came to be, if it was not given whole.
@@ -79,7 +81,8 @@ impl StringMut<'_> {
     /// Writes over a part of the string, which grows as needed, with zeros before `offset`.
     pub(crate) fn write_at(&mut self, cx: &Context<'_>, offset: usize, bytes: &[u8]) {
         self.edit(|entry| entry.write_at(offset, bytes));
-        self.place.emit(cx, Effect::SetRange { key: self.key, offset, bytes });
+        self.key.trace(cx.now, self.place.db, Action::Write, Some(self.entry));
+        self.place.emit(cx, Effect::SetRange { key: self.key.bytes, offset, bytes });
     }
 }
 
@@ -116,10 +119,10 @@ impl LockedSlots<'_> {
         let (at, slot) = self.at(self.db, key);
         let meter = slot.meter(hashed.hasher, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
-            tell_miss(cx, meter, at, key);
+            tell_miss(cx, meter, hashed);
             return Ok(None);
         };
-        count_lookup(cx, meter, true);
+        count_hit(cx, meter, hashed, Action::Hit);
         if entry.encoding().is_some() && !cx.no_touch {
             meter.change(entry, |entry| hashed.hasher.compression.read(at.db, cx.now, entry));
         }
@@ -154,7 +157,15 @@ impl LockedSlots<'_> {
                     meter.change(entry, |entry| compression.read(place.db, cx.now, entry));
                 }
                 let decompressed = entry.as_string().decompressed();
-                Ok(Some(StringMut { key, entry, decompressed, recompress: None, meter, compression, place }))
+                Ok(Some(StringMut {
+                    key: hashed,
+                    entry,
+                    decompressed,
+                    recompress: None,
+                    meter,
+                    compression,
+                    place,
+                }))
             }
             Some(_) => Err(CommandError::WrongType),
         }

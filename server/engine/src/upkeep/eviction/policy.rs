@@ -28,7 +28,7 @@ pub(super) struct State {
 }
 
 /// What a policy may ask about a key, besides its usage bits.
-pub(in crate::upkeep) trait Rankable {
+pub(super) trait Rankable {
     fn cost(&self) -> u64;
     fn is_string(&self) -> bool;
     fn expiry(&self) -> Option<Timestamp>;

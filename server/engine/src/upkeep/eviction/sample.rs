@@ -105,8 +105,8 @@ impl Draw {
 }
 
 /// Keeps the `count` stalest, the stalest last.
-pub(super) fn keep_stalest<P>(candidates: &mut Vec<Candidate<P>>, count: usize) {
-    let rank = |candidate: &Candidate<P>| candidate.staleness;
+fn keep_stalest(candidates: &mut Vec<Candidate>, count: usize) {
+    let rank = |candidate: &Candidate| candidate.staleness;
     if candidates.len() > count {
         candidates.select_nth_unstable_by_key(count - 1, |candidate| std::cmp::Reverse(rank(candidate)));
         candidates.truncate(count);

@@ -1,0 +1,90 @@
+//! Finds the keys that the simulation starts with, the names that patterns are learned from, and the sizes of all keys.
+
+use nuthatch_proto::slot::Slot;
+
+use super::NameLog;
+use crate::base::rng::Rng;
+use crate::engine::Engine;
+use crate::store::entry::Entry;
+use crate::store::slot::SlotData;
+use crate::store::table::CURSOR_BITS;
+use crate::store::trace::KeyId;
+
+/// A key as a scan sees it.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct ScannedKey<'a> {
+    /// The whole name.
+    pub name: &'a [u8],
+    /// As TYPE names it.
+    pub kind: &'static str,
+    /// As MEMORY USAGE counts them.
+    pub bytes: u64,
+    /// Whether it has an expiry time.
+    pub expires: bool,
+    /// Set if the simulation samples the key.
+    pub sampled: Option<KeyId>,
+}
+
+impl Engine {
+    /// Visits the keys of a slot that are below `bound`. `visit` returns the bound for the following keys.
+    pub(super) fn visit_below(
+        &self,
+        db: usize,
+        slot: &SlotData,
+        mut bound: u64,
+        mut visit: impl FnMut(KeyId, &Entry) -> u64,
+    ) {
+        let mut cursor = 0;
+        loop {
+            cursor = slot.scan(cursor, |entry| {
+                let key = KeyId::new(self.hash().of(entry.key()), db);
+                if key.0 < bound {
+                    bound = visit(key, entry);
+                }
+            });
+            if cursor == 0 || cursor > bound >> (u64::BITS - CURSOR_BITS) {
+                return;
+            }
+        }
+    }
+
+    /// The names of random keys, in at most `bytes` bytes. Waits for slots that slow commands hold.
+    #[doc(hidden)]
+    pub fn sample_names(&self, bytes: usize) -> NameLog {
+        let mut names = NameLog::new(bytes);
+        let mut rng = Rng::new(self.hash().of(b""));
+        for db in self.used_databases() {
+            for (_, slot) in self.slots(db) {
+                self.visit_below(db, &slot, names.bound(), |_, entry| {
+                    names.push(entry.key(), 0, 0, &mut rng);
+                    names.bound()
+                });
+            }
+        }
+        names
+    }
+
+    /// Visits the next hundred or so keys of a slot, and repeats none. Returns the next cursor, or 0 at the end.
+    #[doc(hidden)]
+    pub fn scan_keys(
+        &self,
+        db: usize,
+        slot: Slot,
+        mut cursor: u64,
+        mut visit: impl FnMut(ScannedKey<'_>),
+    ) -> u64 {
+        let Some(data) = self.open_slot(db, slot).filter(|data| data.len() > 0) else { return 0 };
+        for entry in data.next_entries(self.hash(), &mut cursor) {
+            let hash = self.hash().of(entry.key());
+            visit(ScannedKey {
+                name: entry.key(),
+                kind: entry.type_name(),
+                bytes: entry.memory_bytes() as u64,
+                expires: entry.deadline().is_some(),
+                sampled: self.hash().trace.samples(hash).then(|| KeyId::new(hash, db)),
+            });
+        }
+        cursor
+    }
+}
