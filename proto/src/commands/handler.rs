@@ -373,6 +373,7 @@ pub enum NodeCommand {
     Lolwut,
     MemoryDoctor,
     MemoryHelp,
+    MemoryInsight,
     MemoryMallocStats,
     MemoryPurge,
     MemoryStats,

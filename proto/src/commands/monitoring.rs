@@ -3,7 +3,7 @@
 //! All are containers. MEMORY USAGE alone takes a key, so that the engine runs it.
 
 use super::key_spec::KeyFlags;
-use super::row::{ADMIN, LOADING, NOSCRIPT, READONLY, STALE, key, row};
+use super::row::{ADMIN, LOADING, NO_MULTI, NOSCRIPT, READONLY, STALE, key, row};
 use super::{CommandSpec, DataCommand, Group, Handler, Merge, NodeCommand, Routing, Targets};
 
 const fn node(name: &'static str, command: NodeCommand, arity: i8) -> CommandSpec {
@@ -123,6 +123,12 @@ const LATENCY_SUBCOMMANDS: &[CommandSpec] = &[
 const MEMORY_SUBCOMMANDS: &[CommandSpec] = &[
     memory("doctor", NodeCommand::MemoryDoctor).about("Says what is odd about the server's memory."),
     help(NodeCommand::MemoryHelp, "4.0.0"),
+    node("insight", NodeCommand::MemoryInsight, 2)
+        .flags(&[NOSCRIPT, NO_MULTI, STALE])
+        .since("7.2.0")
+        .cost("O(1); a background scan reads all keys")
+        .tips(&["nondeterministic_output"])
+        .about("Returns the hit ratio at other sizes and the memory by key pattern, as JSON; not in Redis."),
     memory("malloc-stats", NodeCommand::MemoryMallocStats)
         .flags(&[LOADING])
         .about("Returns what the allocator says of itself."),

@@ -7,6 +7,7 @@ mod compression;
 mod node;
 mod options;
 mod replicas;
+mod size;
 mod standby;
 
 use std::borrow::Cow;
@@ -87,6 +88,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<Exit, Error> {
     let mut cluster = Cluster::inspect(&session).await?;
     compression::estimate(&session, &mut cluster).await;
     let mut report = examine(&cluster);
+    // These are notes, which come last.
+    report.findings.extend(size::findings(&session).await);
     if cluster.standby_role().is_some() {
         report.findings.extend(standby::of_peer(arguments, session, &cluster).await);
         report.findings.sort_by_key(|finding| finding.risk.severity);

@@ -1,4 +1,4 @@
-//! The subcommands that inspect and change a running cluster: `status`, `doctor`, `rebalance`, `drain`, `remove`,
+//! The subcommands that inspect and change a running cluster: `status`, `doctor`, `insight`, `rebalance`, `drain`, `remove`,
 //! `failover`, `recover` and `standby`.
 //!
 //! They are ordinary clients. The cluster checks and carries out every change, so interrupting one of them is safe,
@@ -10,6 +10,7 @@ mod doctor;
 mod drain;
 mod error;
 mod failover;
+mod insight;
 mod output;
 mod progress;
 mod rebalance;
@@ -23,6 +24,8 @@ mod status;
 mod survey;
 
 pub use error::Error;
+#[doc(hidden)]
+pub use insight::Insight;
 pub use output::Exit;
 pub use standby::Standby;
 

@@ -241,6 +241,7 @@ pub(crate) fn run(command: NodeCommand, call: Call<'_>, reply: &mut ReplyWriter<
         C::LatencyLatest => latency::latest(call, reply),
         C::LatencyReset => latency::reset(call, reply),
         C::MemoryDoctor => memory::doctor(reply),
+        C::MemoryInsight => return memory::insight(&call),
         C::MemoryMallocStats => {
             reply.verbatim("txt", b"mimalloc keeps no statistics of its allocations here.\n")
         }

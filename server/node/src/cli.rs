@@ -46,6 +46,9 @@ enum Command {
     Dev(dev::Arguments),
     #[command(flatten)]
     Control(nuthatch_ctl::Command),
+    /// Show the hit ratio at other sizes, and the memory and misses of each key pattern
+    #[command(after_help = "Exit status: 0 done, 1 error, 2 the report lacks a node.")]
+    Insight(nuthatch_ctl::Insight),
     /// Keep a read-only copy of a cluster in another region, and switch to it
     Standby(nuthatch_ctl::Standby),
     /// Back up a server or a whole cluster to a directory or to S3
@@ -100,6 +103,7 @@ pub fn run(mut arguments: Vec<OsString>) -> ExitCode {
         }
         Command::Dev(arguments) => finish("dev", dev::run(&arguments)),
         Command::Control(command) => control(command.name(), command.run()),
+        Command::Insight(insight) => control("insight", insight.run()),
         Command::Standby(standby) => control("standby", standby.run()),
         Command::Config(command) => check::run(&command),
         Command::Completions { shell } => say(&completions(shell)),
@@ -130,7 +134,7 @@ fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
         }
         Some(first)
             if nuthatch_ctl::Command::has_subcommand(first)
-                || ["backup", "restore", "standby"].contains(&first) =>
+                || ["backup", "insight", "restore", "standby"].contains(&first) =>
         {
             address_flags::rewrite(&mut arguments)
                 .map_err(|text| clap::Error::raw(clap::error::ErrorKind::InvalidValue, text))?;

@@ -22,7 +22,7 @@ pub(crate) mod stepper;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use nuthatch_cluster::topology::ClusterVersion;
@@ -46,6 +46,7 @@ use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
 use crate::clients::{Client, Clients, ListenerKind};
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::shared::Inspect;
 use crate::effects::Effects;
 use crate::storage::persistence::Persistence;
 use crate::storage::snapshot::{Contents, Snapshots};
@@ -75,6 +76,8 @@ pub struct Node {
     /// The subscribers of the Sentinel port and of its TLS variant, whose events name different ports.
     pub(crate) sentinel_events: [Pubsub; 2],
     pub(crate) telemetry: Telemetry,
+    /// Makes the node's reports, once it serves.
+    pub(crate) inspector: OnceLock<Weak<dyn Inspect>>,
     /// The control plane; nothing in standalone mode.
     pub(crate) cluster: Option<MetadataHandle>,
     /// When it started.
@@ -167,6 +170,7 @@ impl Node {
             pubsub,
             sentinel_events: Default::default(),
             telemetry: Telemetry::default(),
+            inspector: OnceLock::new(),
             cluster,
             started: clock::now(),
             run_id: random_id()?,

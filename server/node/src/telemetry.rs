@@ -10,6 +10,7 @@ pub(crate) mod escape;
 pub(crate) mod events;
 pub(crate) mod histogram;
 pub(crate) mod hot_keys;
+pub(crate) mod insight;
 mod key_sizes;
 pub(crate) mod log;
 mod recent;
@@ -104,6 +105,7 @@ pub(crate) struct Telemetry {
     /// The moments at which something did.
     pub(crate) events: Events,
     pub(crate) hot_keys: HotKeys,
+    pub(crate) insight: insight::Insight,
     pub(crate) key_sizes: key_sizes::KeySizes,
 }
 

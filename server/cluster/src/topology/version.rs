@@ -136,7 +136,7 @@ fn needs_v7(rules: &str) -> bool {
 }
 
 fn needs_v8(rules: &str) -> bool {
-    command_names(rules).any(is_peer_name)
+    command_names(rules).any(is_peer_name) || names_any(rules, &["memory|insight"])
 }
 
 fn command_names(rules: &str) -> impl Iterator<Item = &str> {
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn acl_rules_on_commands_after_version_4_need_a_later_version() {
-        let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule) || needs_v7(rule);
+        let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule) || needs_v7(rule) || needs_v8(rule);
         for top in nuthatch_proto::internal::command_table::commands() {
             let released = nuthatch_proto::command_table::lookup(top.name.as_bytes());
             assert_eq!(is_gated(&format!("+{}", top.name)), released.is_none(), "{}", top.name);

@@ -9,6 +9,7 @@
 mod activity;
 mod commands;
 mod fields;
+mod insight;
 pub(crate) mod memcached;
 mod memory;
 mod merge;
@@ -57,11 +58,12 @@ enum Section {
     Memcached,
     Keyspace,
     KeySizes,
+    Insight,
     Compressibility,
 }
 
 /// All sections with their names, in the order they are printed, and whether INFO alone prints them.
-const SECTIONS: [(Section, &str, bool); 21] = [
+const SECTIONS: [(Section, &str, bool); 22] = [
     (Section::Server, "server", true),
     (Section::Tls, "tls", true),
     (Section::Clients, "clients", true),
@@ -82,6 +84,7 @@ const SECTIONS: [(Section, &str, bool); 21] = [
     (Section::Memcached, "memcached", true),
     (Section::Keyspace, "keyspace", true),
     (Section::KeySizes, "keysizes", false),
+    (Section::Insight, "insight", false),
     (Section::Compressibility, "compressibility", false),
 ];
 
@@ -167,6 +170,7 @@ fn page(source: &Source<'_>, sections: impl IntoIterator<Item = Section>) -> Pag
             Section::Memcached => memcached::section(&mut page, source),
             Section::Keyspace => state::keyspace(&mut page, source),
             Section::Compressibility => memory::compressibility(&mut page, source),
+            Section::Insight => insight::section(&mut page, source),
             Section::KeySizes => memory::key_sizes(&mut page, source),
         }
     }

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Call;
 use super::info::system;
+use crate::ops::inspect::insight;
 use crate::state::Node;
 use crate::state::deferral::{Flow, Rules};
 use crate::sys::freeing::Freeing;
@@ -141,6 +142,15 @@ async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
     };
     let _ = timeout(PURGE_WAIT, done).await;
     reply.ok();
+}
+
+pub(super) fn insight(call: &Call<'_>) -> Flow {
+    let with_groups = call.session.auth.restrictions().is_none_or(|login| login.user.may_read_all_keys());
+    call.session.finish(Rules::Untimed, async move |mut call| {
+        let report = insight::gather(call.node, with_groups).await;
+        call.reply.bulk(report.to_string().as_bytes());
+        Flow::Done
+    })
 }
 
 pub(super) fn doctor(reply: &mut ReplyWriter<'_>) {

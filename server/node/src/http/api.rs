@@ -13,7 +13,6 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
-use nuthatch_cluster::topology::Node;
 use nuthatch_proto::internal::rpc::{DatabaseReport, InspectRequest, InspectResponse, LoadSample};
 use nuthatch_proto::slot::SLOT_COUNT;
 use serde_json::{Map, Value, json};
@@ -22,10 +21,8 @@ use super::Failure;
 use super::auth::Viewer;
 use crate::admin::info::Fields;
 use crate::cluster::metadata::shared::Inspect;
-use crate::ops::inspect::{Inspector, SECONDS_MAX, SLOTS_PER_ENTRY};
-
-/// The id of a standalone node and of its shard.
-const STANDALONE: &str = "standalone";
+use crate::ops::inspect::answers::{Answer, Answers, STANDALONE};
+use crate::ops::inspect::{Inspector, SECONDS_MAX, SLOTS_PER_ENTRY, insight};
 
 pub(super) fn routes() -> Router<Arc<Inspector>> {
     let endpoints = [
@@ -35,6 +32,7 @@ pub(super) fn routes() -> Router<Arc<Inspector>> {
         ("slots", get(slots)),
         ("hotkeys", get(hot_keys)),
         ("bigkeys", get(big_keys)),
+        ("insight", get(insight)),
         ("slowlog", get(slow_log)),
         ("databases", get(databases)),
     ];
@@ -46,52 +44,6 @@ pub(super) fn routes() -> Router<Arc<Inspector>> {
 
 async fn respond(body: impl FnOnce() -> Value + Send + 'static) -> Response {
     super::render("application/json", || format!("{}\n", body())).await
-}
-
-/// One member's report, or why there is none.
-struct Answer<T = InspectResponse> {
-    node: String,
-    address: String,
-    report: Result<T, String>,
-}
-
-struct Answers<T = InspectResponse>(Vec<Answer<T>>);
-
-impl Answers {
-    async fn gather(inspector: &Inspector, request: InspectRequest) -> Self {
-        match &inspector.node.cluster {
-            Some(cluster) => Self::of_members(cluster.inspect_all(request).await),
-            None => Self::standalone(inspector, inspector.inspect(&request).await),
-        }
-    }
-}
-
-impl<T> Answers<T> {
-    fn standalone(inspector: &Inspector, report: T) -> Self {
-        let address = format!(":{}", inspector.node.config.settings().client_port(false));
-        Self(vec![Answer { node: STANDALONE.to_owned(), address, report: Ok(report) }])
-    }
-
-    fn of_members(reports: Vec<(Node, Result<T, String>)>) -> Self {
-        let answers = reports.into_iter().map(|(node, report)| Answer {
-            node: node.id.to_string(),
-            address: node.address.to_string(),
-            report,
-        });
-        Self(answers.collect())
-    }
-
-    fn reports(&self) -> impl Iterator<Item = (&Answer<T>, &T)> {
-        self.0.iter().filter_map(|answer| Some((answer, answer.report.as_ref().ok()?)))
-    }
-
-    fn unreachable(&self) -> Vec<Value> {
-        let failure = |answer: &Answer<T>| {
-            let error = answer.report.as_ref().err()?;
-            Some(json!({ "node": answer.node, "address": answer.address, "error": error }))
-        };
-        self.0.iter().filter_map(failure).collect()
-    }
 }
 
 async fn info(State(inspector): State<Arc<Inspector>>) -> Response {
@@ -106,7 +58,7 @@ async fn info(State(inspector): State<Arc<Inspector>>) -> Response {
 }
 
 async fn cluster(State(inspector): State<Arc<Inspector>>) -> Response {
-    let answers = Answers::gather(&inspector, InspectRequest { status: true, ..Default::default() });
+    let answers = Answers::gather(&inspector.node, InspectRequest { status: true, ..Default::default() });
     let (answers, standby) = tokio::join!(answers, cluster::standby(&inspector.node));
     respond(move || cluster::describe(&inspector.node, &answers, standby)).await
 }
@@ -123,7 +75,7 @@ async fn history(
         return Err(Failure::new(StatusCode::BAD_REQUEST, message));
     };
     let request = InspectRequest { history_seconds: seconds as u32, ..Default::default() };
-    let answers = Answers::gather(&inspector, request).await;
+    let answers = Answers::gather(&inspector.node, request).await;
     Ok(respond(move || {
         let node = |(answer, report): (&Answer, &InspectResponse)| {
             json!({ "node": answer.node, "samples": report.history.iter().map(sample).collect::<Value>() })
@@ -143,7 +95,7 @@ fn sample(&LoadSample { time, commands, hits, misses, p50_ns, p99_ns, memory }: 
 async fn databases(State(inspector): State<Arc<Inspector>>) -> Response {
     let answers = match &inspector.node.cluster {
         Some(cluster) => Answers::of_members(cluster.inspect_databases().await),
-        None => Answers::standalone(&inspector, inspector.databases()),
+        None => Answers::standalone(&inspector.node, Ok(inspector.databases())),
     };
     respond(move || {
         let rows = answers
@@ -163,7 +115,8 @@ fn database(node: &str, db: &DatabaseReport) -> Value {
 }
 
 async fn slots(State(inspector): State<Arc<Inspector>>) -> Response {
-    let answers = Answers::gather(&inspector, InspectRequest { slot_load: true, ..Default::default() }).await;
+    let answers =
+        Answers::gather(&inspector.node, InspectRequest { slot_load: true, ..Default::default() }).await;
     respond(move || {
         let rate = |entry: usize| tenths(answers.reports().filter_map(|(_, report)| report.slot_load.get(entry)).sum());
         let rates: Value = (0..usize::from(SLOT_COUNT) / SLOTS_PER_ENTRY).map(rate).collect();
@@ -182,7 +135,8 @@ async fn hot_keys(
     Extension(viewer): Extension<Viewer>,
 ) -> Result<Response, Failure> {
     viewer.require("hotkeys|get")?;
-    let answers = Answers::gather(&inspector, InspectRequest { hot_keys: true, ..Default::default() }).await;
+    let answers =
+        Answers::gather(&inspector.node, InspectRequest { hot_keys: true, ..Default::default() }).await;
     Ok(respond(move || keys::hot(&answers, &viewer)).await)
 }
 
@@ -191,8 +145,18 @@ async fn big_keys(
     Extension(viewer): Extension<Viewer>,
 ) -> Result<Response, Failure> {
     viewer.require("scan")?;
-    let answers = Answers::gather(&inspector, InspectRequest { big_keys: true, ..Default::default() }).await;
+    let answers =
+        Answers::gather(&inspector.node, InspectRequest { big_keys: true, ..Default::default() }).await;
     Ok(respond(move || keys::big(&answers, &viewer)).await)
+}
+
+async fn insight(
+    State(inspector): State<Arc<Inspector>>,
+    Extension(viewer): Extension<Viewer>,
+) -> Result<Response, Failure> {
+    viewer.require("memory|insight")?;
+    let report = insight::gather(&inspector.node, viewer.0.may_read_all_keys()).await;
+    Ok(respond(move || report).await)
 }
 
 async fn slow_log(
@@ -201,6 +165,6 @@ async fn slow_log(
 ) -> Result<Response, Failure> {
     viewer.require("slowlog|get")?;
     let answers =
-        Answers::gather(&inspector, InspectRequest { slow_commands: true, ..Default::default() }).await;
+        Answers::gather(&inspector.node, InspectRequest { slow_commands: true, ..Default::default() }).await;
     Ok(respond(move || keys::slow_log(&answers, &viewer)).await)
 }

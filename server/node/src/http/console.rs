@@ -7,13 +7,14 @@ use axum::routing::get;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and content.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("console/index.html")),
     ("/console/style.css", "text/css; charset=utf-8", include_str!("console/style.css")),
     ("/console/logo.svg", "image/svg+xml", include_str!("console/logo.svg")),
     ("/console/main.js", SCRIPT, include_str!("console/main.js")),
     ("/console/view.js", SCRIPT, include_str!("console/view.js")),
     ("/console/cluster.js", SCRIPT, include_str!("console/cluster.js")),
+    ("/console/insight.js", SCRIPT, include_str!("console/insight.js")),
     ("/console/keys.js", SCRIPT, include_str!("console/keys.js")),
     ("/console/plots.js", SCRIPT, include_str!("console/plots.js")),
     ("/console/slots.js", SCRIPT, include_str!("console/slots.js")),

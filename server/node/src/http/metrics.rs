@@ -6,6 +6,7 @@
 mod exporter;
 mod exposition;
 mod fields;
+mod insight;
 mod own;
 
 use std::sync::Arc;

@@ -3,10 +3,14 @@
 //! A report never waits long. Whatever needs slot locks is computed in the [`background`], and only while somebody asks.
 //! Reports hold keys and arguments unfiltered: the node that shows them applies its user's permissions.
 
+pub(crate) mod answers;
 mod background;
 mod big_keys;
 mod failovers;
 mod history;
+pub(crate) mod insight;
+mod key_groups;
+mod patterns;
 mod slot_load;
 
 use std::collections::BTreeMap;
@@ -16,8 +20,8 @@ use std::time::Duration;
 use nuthatch_cluster::topology::{Migration, MigrationId};
 use nuthatch_engine::{DatabaseStats, DatabaseUsage};
 use nuthatch_proto::internal::rpc::{
-    DatabaseReport, DatabaseReports, HotKey, InspectRequest, InspectResponse, MigrationReport, NodeReport,
-    ReplicaLag, ResidentMemory, SlowCommandReport,
+    DatabaseReport, DatabaseReports, HotKey, InsightReport, InspectRequest, InspectResponse, KeyGroup,
+    MigrationReport, NodeReport, ReplicaLag, ResidentMemory, SlowCommandReport,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
@@ -97,6 +101,7 @@ impl Inspector {
         let (census, big_keys, history, slot_load, failovers) = Default::default();
         let inspector =
             Arc::new(Self { node: Arc::clone(node), census, big_keys, history, slot_load, failovers });
+        let _ = node.inspector.set(Arc::<Self>::downgrade(&inspector));
         if let Some(cluster) = &node.cluster {
             cluster.set_inspector(Arc::<Self>::downgrade(&inspector));
         }
@@ -107,6 +112,7 @@ impl Inspector {
     pub(crate) async fn record(self: Arc<Self>) {
         let load = async {
             loop {
+                insight::update(&self.node).await;
                 // All nodes sample at the turn of a second, so that their samples can be added up.
                 let past = Duration::from_nanos(clock::wall().subsec_nanos().into());
                 let turn = clock::monotonic() + Duration::from_secs(1).saturating_sub(past);
@@ -134,6 +140,45 @@ impl Inspector {
     pub(crate) async fn census(&self) -> Option<Arc<Census>> {
         let node = Arc::clone(&self.node);
         self.census.get(move |_| Census::take(&node)).await
+    }
+
+    /// Advances the scan of all keys.
+    async fn scan(&self) -> Option<Arc<BigKeys>> {
+        let node = Arc::clone(&self.node);
+        self.big_keys.get(move |last| last.cloned().unwrap_or_default().advance(&node)).await
+    }
+
+    /// Such a node is not scanned, because it would repeat its primary's keys.
+    fn is_cluster_replica(&self) -> bool {
+        self.node.in_cluster() && self.node.engine.is_passive()
+    }
+
+    /// The groups that `key-groups` names, from the last scan. Starts the next step of the scan, and does not wait for it.
+    pub(crate) fn named_groups(&self) -> Vec<KeyGroup> {
+        let is_named = !self.node.config.memory_rules().key_groups().is_empty();
+        if !is_named || !self.node.config.settings().key_sampling || self.is_cluster_replica() {
+            return Vec::new();
+        }
+        let node = Arc::clone(&self.node);
+        let scan = self.big_keys.latest(move |last| last.cloned().unwrap_or_default().advance(&node));
+        let mut report = InsightReport::default();
+        if let Some(scan) = scan {
+            scan.groups.report(&self.node, &mut report);
+        }
+        report.groups
+    }
+
+    async fn insight(&self, with_groups: bool) -> InsightReport {
+        insight::update(&self.node).await;
+        let is_scanned =
+            with_groups && self.node.config.settings().key_sampling && !self.is_cluster_replica();
+        let scan = if is_scanned { self.scan().await } else { None };
+        let mut report = insight::report(&self.node);
+        report.scanning = is_scanned;
+        if let Some(scan) = scan {
+            scan.groups.report(&self.node, &mut report);
+        }
+        report
     }
 
     pub(crate) fn failovers_seen(&self) -> u64 {
@@ -222,11 +267,11 @@ impl Inspect for Inspector {
         if request.status {
             response.status = Some(self.status().await);
         }
-        // A replica in a cluster would repeat its primary's keys.
-        if request.big_keys && !(self.node.in_cluster() && self.node.engine.is_passive()) {
-            let engine = Arc::clone(&self.node.engine);
-            let scan =
-                self.big_keys.get(move |last| last.cloned().unwrap_or_default().advance(&engine)).await;
+        if request.insight {
+            response.insight = Some(self.insight(request.key_groups).await);
+        }
+        if request.big_keys && !self.is_cluster_replica() {
+            let scan = self.scan().await;
             response.big_keys = scan.as_deref().map(BigKeys::largest).unwrap_or_default();
             response.big_keys_partial = !scan.is_some_and(|scan| scan.has_seen_all());
         }

@@ -36,6 +36,12 @@ impl<T: Display> Display for Escaped<T> {
     }
 }
 
+/// Bytes from a user as printable text: UTF-8 where they are valid, and `\xNN` escapes elsewhere.
+pub(crate) fn text(bytes: &[u8]) -> String {
+    let chunks = bytes.utf8_chunks();
+    chunks.map(|chunk| format!("{}{}", Escaped::new(chunk.valid()), chunk.invalid().escape_ascii())).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

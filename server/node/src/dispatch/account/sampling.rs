@@ -24,6 +24,7 @@ pub(super) fn sample_request(thread: &Thread, now: Timestamp, spec: &CommandSpec
     if !node.config.settings().key_sampling {
         return;
     }
+    node.telemetry.insight.replay(&node.engine);
     let keys = keys_of(spec, args);
     if let Some((cluster, first)) = node.cluster.as_ref().zip(keys.clone().next()) {
         cluster.replication().usage.add(Slot::of_key(first), Cost::Requests, requests);

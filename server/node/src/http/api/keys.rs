@@ -13,16 +13,11 @@ use serde_json::{Value, json};
 
 use super::{Answers, tenths};
 use crate::http::auth::{Viewer, command_of};
-use crate::telemetry::escape::Escaped;
+use crate::telemetry::escape::text;
 use crate::telemetry::slowlog::may_be_abridged;
 
 const KEYS_SHOWN: usize = 20;
 const SLOW_COMMANDS_SHOWN: usize = 64;
-
-fn text(bytes: &[u8]) -> String {
-    let chunks = bytes.utf8_chunks();
-    chunks.map(|chunk| format!("{}{}", Escaped::new(chunk.valid()), chunk.invalid().escape_ascii())).collect()
-}
 
 /// A pattern could match the beginning of a key and not the whole.
 fn may_see(viewer: &Viewer, key: &[u8], is_truncated: bool) -> bool {

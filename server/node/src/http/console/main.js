@@ -1,6 +1,7 @@
 // Polls the API and hands the answers to the panels. A hidden tab polls nothing, so it costs the cluster nothing.
 
 import { showCluster, showDisconnected } from './cluster.js';
+import { showInsight } from './insight.js';
 import { showBigKeys, showDatabases, showHotKeys, showSlowLog } from './keys.js';
 import { History, showPlots } from './plots.js';
 import { showSlotLoad, showSlotOwners } from './slots.js';
@@ -32,7 +33,7 @@ async function poll(periodMs, update, fail) {
 
 /** @type {(id: string, path: string, render: (body: any, cluster: any) => void) => void} */
 function pollPanel(id, path, render) {
-  const fail = (error) => error.isRefusal && show(id, empty(error.message));
+  const fail = (error) => error.isRefusal && id.split(', ').forEach((one) => show(one, empty(error.message)));
   poll(2000, async () => render(await api(path), cluster), fail);
 }
 
@@ -52,6 +53,7 @@ async function update() {
   showSlotOwners(cluster);
   if (isFirst) {
     pollPanel('#slot-detail', 'slots', showSlotLoad);
+    pollPanel('#curve div, #patterns div', 'insight', showInsight);
     pollPanel('#databases div', 'databases', showDatabases);
     pollPanel('#hot-keys div', 'hotkeys', showHotKeys);
     pollPanel('#big-keys div', 'bigkeys', showBigKeys);

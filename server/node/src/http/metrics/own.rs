@@ -41,6 +41,7 @@ pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
         compressed.saved_bytes(),
     );
     stalls(out);
+    super::insight::write(out, inspector);
     databases(out, &inspect::databases(node));
     let Some(cluster) = &node.cluster else { return };
     let view = cluster.view();

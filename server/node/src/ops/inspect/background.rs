@@ -32,6 +32,14 @@ impl<T> Default for Background<T> {
 impl<T: Send + Sync + 'static> Background<T> {
     /// `refresh` receives the previous value.
     pub(super) async fn get(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
+        self.latest(refresh);
+        let deadline = self.0.borrow().started? + WAIT;
+        let _ = timeout_at(deadline, self.0.subscribe().wait_for(|state| !state.is_running)).await;
+        self.0.borrow().value.clone()
+    }
+
+    /// Like [`Self::get`], but does not wait for the refresh.
+    pub(super) fn latest(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
         let is_due = self.0.send_if_modified(|state| {
             let is_due =
                 !state.is_running && state.started.is_none_or(|started| started.elapsed() >= MAX_AGE);
@@ -43,8 +51,6 @@ impl<T: Send + Sync + 'static> Background<T> {
         if is_due {
             self.start(refresh);
         }
-        let deadline = self.0.borrow().started? + WAIT;
-        let _ = timeout_at(deadline, self.0.subscribe().wait_for(|state| !state.is_running)).await;
         self.0.borrow().value.clone()
     }
 

@@ -1,21 +1,22 @@
-//! Finds the largest keys with a scan that advances a little on each request.
+//! Finds the largest keys and sums the [groups](super::key_groups), with a scan that advances a little on each request.
 //!
 //! A large node needs many requests for one pass. Until a pass ends, the results of the one before are shown too.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use nuthatch_engine::Engine;
 use nuthatch_proto::internal::rpc::BigKey;
 use nuthatch_proto::slot::Slot;
 
+use super::key_groups::KeyGroups;
+use crate::state::Node;
 use crate::sys::clock;
 
 const KEYS_MAX: usize = 10;
 const KEY_BYTES_MAX: usize = 1024;
 const TIME_PER_STEP: Duration = Duration::from_millis(20);
-/// A slot's lock is released after about so many keys.
-const KEYS_PER_LOCK: usize = 128;
+/// While the sums of the groups are missing or old. A request waits a little longer than this.
+const TIME_PER_URGENT_STEP: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct BigKeys {
@@ -25,27 +26,39 @@ pub(super) struct BigKeys {
     /// Largest first.
     this_pass: Vec<BigKey>,
     last_pass: Option<Vec<BigKey>>,
+    pub(super) groups: KeyGroups,
 }
 
 impl BigKeys {
     /// Scans until the pass ends or the time is up.
-    pub(super) fn advance(mut self, engine: &Engine) -> Self {
+    pub(super) fn advance(mut self, node: &Node) -> Self {
+        let engine = &node.engine;
         let began = clock::monotonic();
-        while began.elapsed() < TIME_PER_STEP {
+        let is_at_start = (self.db, self.slot, self.cursor) == (0, 0, 0);
+        if is_at_start || self.groups.has_other_options(node) {
+            (self.db, self.slot, self.cursor) = (0, 0, 0);
+            self.this_pass.clear();
+            self.groups.begin_pass(node);
+        }
+        let time = if self.groups.is_due() { TIME_PER_URGENT_STEP } else { TIME_PER_STEP };
+        while self.db < engine.databases() {
+            if began.elapsed() >= time {
+                self.groups.end_step(node, began.elapsed(), false);
+                return self;
+            }
             let Some(slot) = Slot::new(self.slot).filter(|_| engine.has_database(self.db)) else {
                 (self.db, self.slot) = (self.db + 1, 0);
-                if self.db >= engine.databases() {
-                    return Self { last_pass: Some(self.this_pass), ..Self::default() };
-                }
                 continue;
             };
-            let (db, found) = (self.db, &mut self.this_pass);
-            self.cursor = engine.scan_all_sizes(db, slot, self.cursor, KEYS_PER_LOCK, |key, kind, bytes| {
-                offer(found, (db, slot), key, kind, bytes as u64)
+            self.cursor = engine.scan_keys(self.db, slot, self.cursor, |key| {
+                offer(&mut self.this_pass, (self.db, slot), key.name, key.kind, key.bytes);
+                self.groups.count(key);
             });
+            self.groups.count_sampled(node);
             self.slot += u16::from(self.cursor == 0);
         }
-        self
+        self.groups.end_step(node, began.elapsed(), true);
+        Self { last_pass: Some(self.this_pass), groups: self.groups, ..Self::default() }
     }
 
     pub(super) fn has_seen_all(&self) -> bool {
