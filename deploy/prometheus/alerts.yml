@@ -1,4 +1,4 @@
-# Alert rules for Nuthatch. The name of the scrape job must contain "nuthatch"; use one job for each cluster.
+# Alert and recording rules for Nuthatch. The name of the scrape job must contain "nuthatch"; use one job for each cluster.
 groups:
   - name: nuthatch
     rules:
@@ -169,3 +169,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster neither takes writes nor follows its peer. See nuthatch standby status.
+      # The share of misses is half again as high as in the last hours, and 3 points more.
+      - alert: NuthatchHitRatioFalling
+        expr: |
+          sum by (job) (rate(redis_keyspace_misses_total{job=~".*nuthatch.*"}[15m]))
+            / sum by (job) (rate(redis_keyspace_hits_total[15m]) + rate(redis_keyspace_misses_total[15m]))
+          > 0.03 + 1.5 * sum by (job) (rate(redis_keyspace_misses_total{job=~".*nuthatch.*"}[6h] offset 30m))
+            / sum by (job) (rate(redis_keyspace_hits_total[6h] offset 30m) + rate(redis_keyspace_misses_total[6h] offset 30m))
+          and sum by (job) (rate(redis_keyspace_misses_total[15m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Far more reads miss than in the last hours. nuthatch insight shows which keys miss, and why.
+      # For an autoscaler: the least memory, on all primaries together, at which at most 10% of the reads would miss.
+      # Absent if no size from a quarter to four times the memory is known to reach that. Change 0.1 to your budget.
+      - record: job:nuthatch_memory_needed_bytes:min
+        expr: |
+          min by (job) (
+            sum by (job, memory) (nuthatch_simulated_memory_bytes)
+            and count by (job, memory) (nuthatch_simulated_memory_bytes)
+              == on (job) group_left () count by (job) (nuthatch_sampled_misses_total{cause="new"})
+            and sum by (job, memory) (rate(nuthatch_simulated_misses_total[1h]))
+              / on (job) group_left () sum by (job) (rate(nuthatch_simulated_misses_total{memory="1"}[1h]))
+              * on (job) group_left () sum by (job) (rate(redis_keyspace_misses_total[1h]))
+              / on (job) group_left () sum by (job) (rate(redis_keyspace_hits_total[1h]) + rate(redis_keyspace_misses_total[1h]))
+              <= 0.1
+          )
+        labels: {}

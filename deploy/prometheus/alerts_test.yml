@@ -314,3 +314,49 @@ tests:
           - exp_labels: {job: nuthatch-bad, instance: a, severity: critical}
             exp_annotations:
               summary: An import has stopped and needs an operator. See import_link_error in INFO.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_keyspace_hits_total{job="nuthatch-good", instance="a"}', values: 0+9000x90}
+      - {series: 'redis_keyspace_misses_total{job="nuthatch-good", instance="a"}', values: 0+1000x60 61500+1500x29}
+      - {series: 'redis_keyspace_hits_total{job="nuthatch-bad", instance="a"}', values: 0+9000x90}
+      - {series: 'redis_keyspace_misses_total{job="nuthatch-bad", instance="a"}', values: 0+1000x60 63000+3000x29}
+    alert_rule_test:
+      - eval_time: 90m
+        alertname: NuthatchHitRatioFalling
+        exp_alerts:
+          - exp_labels: {job: nuthatch-bad, severity: warning}
+            exp_annotations:
+              summary: Far more reads miss than in the last hours. nuthatch insight shows which keys miss, and why.
+  # 5% of the reads miss. A quarter of the memory misses too often, and node b of nuthatch-unsure does not vouch for half.
+  - interval: 1m
+    input_series:
+      - {series: 'redis_keyspace_hits_total{job="nuthatch-sure", instance="a"}', values: 0+950x60}
+      - {series: 'redis_keyspace_misses_total{job="nuthatch-sure", instance="a"}', values: 0+50x60}
+      - {series: 'nuthatch_simulated_misses_total{job="nuthatch-sure", instance="a", memory="0.25"}', values: 0+150x60}
+      - {series: 'nuthatch_simulated_misses_total{job="nuthatch-sure", instance="a", memory="0.5"}', values: 0+90x60}
+      - {series: 'nuthatch_simulated_misses_total{job="nuthatch-sure", instance="a", memory="1"}', values: 0+50x60}
+      - {series: 'nuthatch_sampled_misses_total{job="nuthatch-sure", instance="a", cause="new"}', values: 0+50x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-sure", instance="a", memory="0.25"}', values: 250+0x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-sure", instance="a", memory="0.5"}', values: 500+0x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-sure", instance="a", memory="1"}', values: 1000+0x60}
+      - {series: 'nuthatch_sampled_misses_total{job="nuthatch-sure", instance="b", cause="new"}', values: 0+50x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-sure", instance="b", memory="0.25"}', values: 250+0x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-sure", instance="b", memory="0.5"}', values: 500+0x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-sure", instance="b", memory="1"}', values: 1000+0x60}
+      - {series: 'redis_keyspace_hits_total{job="nuthatch-unsure", instance="a"}', values: 0+950x60}
+      - {series: 'redis_keyspace_misses_total{job="nuthatch-unsure", instance="a"}', values: 0+50x60}
+      - {series: 'nuthatch_simulated_misses_total{job="nuthatch-unsure", instance="a", memory="0.25"}', values: 0+150x60}
+      - {series: 'nuthatch_simulated_misses_total{job="nuthatch-unsure", instance="a", memory="0.5"}', values: 0+90x60}
+      - {series: 'nuthatch_simulated_misses_total{job="nuthatch-unsure", instance="a", memory="1"}', values: 0+50x60}
+      - {series: 'nuthatch_sampled_misses_total{job="nuthatch-unsure", instance="a", cause="new"}', values: 0+50x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-unsure", instance="a", memory="0.25"}', values: 250+0x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-unsure", instance="a", memory="0.5"}', values: 500+0x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-unsure", instance="a", memory="1"}', values: 1000+0x60}
+      - {series: 'nuthatch_sampled_misses_total{job="nuthatch-unsure", instance="b", cause="new"}', values: 0+50x60}
+      - {series: 'nuthatch_simulated_memory_bytes{job="nuthatch-unsure", instance="b", memory="1"}', values: 1000+0x60}
+    promql_expr_test:
+      - eval_time: 60m
+        expr: job:nuthatch_memory_needed_bytes:min
+        exp_samples:
+          - {labels: 'job:nuthatch_memory_needed_bytes:min{job="nuthatch-sure"}', value: 1000}
+          - {labels: 'job:nuthatch_memory_needed_bytes:min{job="nuthatch-unsure"}', value: 2000}
