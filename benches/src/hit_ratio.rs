@@ -26,7 +26,7 @@ use crate::local;
 
 /// How a trace names keys.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Format {
+pub(crate) enum Format {
     /// Integers of 32 bits.
     Int32,
     /// Integers of 64 bits.
@@ -90,7 +90,7 @@ pub fn run(options: Options) -> io::Result<()> {
     Ok(())
 }
 
-fn keys(format: Format, bytes: &[u8]) -> Vec<u64> {
+pub(crate) fn keys(format: Format, bytes: &[u8]) -> Vec<u64> {
     match format {
         Format::Int32 => {
             bytes.as_chunks::<4>().0.iter().map(|&key| u64::from(u32::from_be_bytes(key))).collect()

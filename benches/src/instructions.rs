@@ -133,7 +133,7 @@ fn instructions_in(profiles: &Profiles, functions: &[&str]) -> io::Result<u64> {
 }
 
 /// The CPUs that this process may use, as taskset takes them.
-fn all_cpus() -> io::Result<String> {
+pub(crate) fn all_cpus() -> io::Result<String> {
     let status = fs::read_to_string("/proc/self/status")?;
     let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
     Ok(list.unwrap_or("0").trim().to_owned())

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use nuthatch_benches::instructions::{self, Outcome};
-use nuthatch_benches::{floor, hit_ratio, suites};
+use nuthatch_benches::{floor, hit_ratio, insight, suites};
 
 /// The server's allocator, for the engine in this process.
 #[global_allocator]
@@ -25,6 +25,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     HitRatio(hit_ratio::Options),
+    Insight(insight::Options),
     Instructions(instructions::Options),
     /// The server of the suite `floor`
     #[command(hide = true)]
@@ -37,6 +38,7 @@ enum Command {
 fn main() -> ExitCode {
     let result = match Cli::parse() {
         Cli { command: Some(Command::HitRatio(options)), .. } => hit_ratio::run(options),
+        Cli { command: Some(Command::Insight(options)), .. } => insight::run(&options),
         Cli { command: Some(Command::Instructions(options)), .. } => match instructions::run(&options) {
             Ok(Outcome::NotComparable) => return ExitCode::from(SKIPPED),
             outcome => outcome.map(drop),
