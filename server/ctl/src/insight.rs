@@ -203,7 +203,10 @@ impl Report {
             writeln!(f)?;
         }
         if self.sizes.iter().any(|size| size.status == "provisional") {
-            writeln!(f, "* Provisional: a cache of this size would not have filled yet.")?;
+            writeln!(
+                f,
+                "* Provisional: a cache of this size would not have been full for all of that time."
+            )?;
         }
         if self.sizes.iter().any(|size| size.status == "does-not-fit") {
             writeln!(f, "Too small: what the policy may not evict exceeds this size.")?;

@@ -103,6 +103,16 @@ pub(crate) enum Action {
     RandomMiss,
 }
 
+impl Action {
+    fn changed_keys(self) -> u64 {
+        match self {
+            Self::Write | Self::Expire | Self::Delete | Self::Evict => 1,
+            Self::Flush | Self::FlushAll => u32::MAX.into(),
+            Self::Hit | Self::Peek | Self::Miss | Self::Resize | Self::RandomHit | Self::RandomMiss => 0,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Event {
     pub(crate) key: KeyId,
@@ -122,6 +132,8 @@ pub(crate) struct Queue {
     pub(crate) names: Vec<u8>,
     /// How many events did not fit.
     pub(crate) lost: u64,
+    /// How many keys those events changed.
+    pub(crate) lost_changes: u64,
 }
 
 impl Queue {
@@ -131,6 +143,7 @@ impl Queue {
             events: Vec::with_capacity(events),
             names: Vec::with_capacity(events * NAME_BYTES_PER_EVENT),
             lost: 0,
+            lost_changes: 0,
         }
     }
 
@@ -224,6 +237,7 @@ impl Trace {
             || queue.names.len() + name_len > queue.names.capacity();
         if is_full {
             queue.lost += 1;
+            queue.lost_changes += action.changed_keys();
             return;
         }
         let item = entry.map(Item::of).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Predicts the misses of caches with more or less memory, and finds the causes of the real ones.
 //!
 //! The [trace](crate::store::trace) reports what happens to a sample of the keys. A [`Simulation`] replays that in five
-//! [miniature](super::eviction::Miniature) caches, outside of any slot's lock. A write stores its key in all of them. A
+//! [miniature](super::eviction::Miniature) caches, between commands. A write stores its key in all of them. A
 //! real hit stores it in those that miss, as the application would.
 //!
 //! The capacities come from what the real cache holds of the sample, in proportion to its memory. So they need no model of
@@ -51,6 +51,8 @@ const QUEUE_BYTES_MAX: usize = 48 << 10;
 const LOG_BYTES_MAX: usize = 192 << 10;
 /// The models of the policies, their candidates, and the window.
 const FIXED_BYTES: usize = 48 << 10;
+/// At most one record in this many may be wrong.
+const LOST_SHARE: u64 = 50;
 /// How many slots one step of seeding reads.
 const SLOTS_PER_STEP: usize = 256;
 /// Further repeats of a merged event count as no use.
@@ -94,6 +96,8 @@ pub struct Simulation {
     /// Misses of sampled keys. The tag is the position of the cause in [`CAUSES`].
     misses: NameLog,
     spare_queue: Queue,
+    /// How many records may be wrong, because the queue lost their events.
+    lost_changes: u64,
     rng: Rng,
 }
 
@@ -119,6 +123,7 @@ impl Simulation {
             reads: NameLog::new(log_bytes),
             misses: NameLog::new(log_bytes),
             spare_queue: Queue::with_bytes(queue_bytes),
+            lost_changes: 0,
             rng: Rng::new(hash.of(b"")),
         };
         hash.trace.swap(&mut Queue::with_bytes(queue_bytes));
@@ -229,6 +234,7 @@ impl Simulation {
         }
         self.now.counts.events += queue.events.len() as u64;
         self.now.counts.lost_events += std::mem::take(&mut queue.lost);
+        self.lost_changes += std::mem::take(&mut queue.lost_changes);
         queue.events.clear();
         queue.names.clear();
         self.spare_queue = queue;
@@ -262,8 +268,12 @@ impl Simulation {
                 }
             }
             Action::Flush | Action::FlushAll => {
-                self.records.history.clear();
+                let keys_before = self.records.stored_keys;
                 self.remove_all(|key| event.action == Action::FlushAll || key.has_database_of(event.key));
+                // The history does not know databases, so it follows the majority of the keys.
+                if self.records.stored_keys <= keys_before / 2 {
+                    self.records.history.clear();
+                }
                 for (cache, (has_filled, capacity)) in
                     self.records.caches.iter().zip(self.now.has_filled.iter_mut().zip(self.capacities))
                 {
@@ -480,6 +490,12 @@ impl Simulation {
     /// How many sampled keys the real cache stores.
     pub fn sampled_keys(&self) -> usize {
         self.records.stored_keys
+    }
+
+    /// Whether so many writes or deletions were lost that the simulation must restart. A key that it takes for stored would
+    /// distort the capacities for ever.
+    pub fn has_diverged(&self) -> bool {
+        self.lost_changes > self.records.stored_keys as u64 / LOST_SHARE
     }
 
     /// Whether a restart would sample at least four times as many keys, because the real cache has lost most of its own.

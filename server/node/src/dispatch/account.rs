@@ -73,6 +73,7 @@ impl Account<'_> {
         let now = clock::since_epoch();
         let elapsed = u64::try_from(now.saturating_sub(self.tally.started).as_nanos()).unwrap_or(u64::MAX);
         self.tally.started = now;
+        sampling::replay(self.env.thread);
         let Some(share) = elapsed.checked_div(ran) else { return };
         let settings = self.settings;
         let (mut counted, is_noteworthy) = (span.counted, share >= settings.noteworthy);
@@ -137,6 +138,7 @@ impl Account<'_> {
     ) {
         let Command { spec, args, .. } = command;
         took(self.env.thread, self.settings, &self.session.client, sender, spec, args, since(started));
+        sampling::replay(self.env.thread);
         if sender == Sender::Client {
             self.finish(command, flow, reply);
         } else {

@@ -1,6 +1,6 @@
 //! Holds the node's [`Simulation`] of other cache sizes.
 //!
-//! The threads that run commands replay its events when they sample a request, so it needs no thread or timer of its own.
+//! The threads that run commands replay its events between commands, so it needs no thread or timer of its own.
 
 use nuthatch_engine::Engine;
 use nuthatch_engine::internal::insight::Simulation;
@@ -26,6 +26,8 @@ pub(crate) struct Running {
     pub(crate) conditions: Conditions,
     /// Since when it has sampled too few keys, in milliseconds.
     pub(crate) sparse_since: Option<u64>,
+    /// Whether the simulation before it ended because it had lost events.
+    pub(crate) follows_overflow: bool,
 }
 
 /// Never locked while waiting for a slot that a slow command holds.
@@ -36,8 +38,14 @@ impl Insight {
     /// Replays the queued events if there are enough, and no other thread is at it.
     #[inline]
     pub(crate) fn replay(&self, engine: &Engine) {
-        if Simulation::is_due(engine)
-            && let Some(mut running) = self.0.try_lock()
+        if Simulation::is_due(engine) {
+            self.replay_now(engine);
+        }
+    }
+
+    #[cold]
+    fn replay_now(&self, engine: &Engine) {
+        if let Some(mut running) = self.0.try_lock()
             && let Some(running) = &mut *running
         {
             running.simulation.replay(engine, BUDGET.data());

@@ -232,7 +232,10 @@ fn a_hot_key_takes_few_events_and_a_flood_is_counted_as_lost() {
     assert!(cache.simulation.totals().events <= 10, "{:?}", cache.simulation.totals());
     cache.bench.run(&format!("MGET {}", Vec::from_iter(cache.sampled_keys().take(1000)).join(" ")));
     cache.tick();
-    assert!(cache.simulation.totals().lost_events > 700);
+    assert!(cache.simulation.totals().lost_events > 700 && !cache.simulation.has_diverged());
+    cache.bench.run(&format!("DEL {}", Vec::from_iter(cache.sampled_keys().take(1000)).join(" ")));
+    cache.tick();
+    assert!(cache.simulation.has_diverged());
 }
 
 #[test]
@@ -248,8 +251,8 @@ fn the_period_is_the_later_half_of_the_reads_and_at_most_an_hour() {
         }
         window.period(&now).milliseconds / 1000
     };
-    assert_eq!(pass(20, 10_000), 20, "too few misses to leave any out");
-    assert!((300..400).contains(&pass(580, 10_000)));
+    assert_eq!(pass(10, 10_000), 10, "too few misses to leave any out");
+    assert!((300..400).contains(&pass(590, 10_000)));
     assert!((3400..=3600).contains(&pass(20_000, 10_000)));
     assert!((3400..=3600).contains(&pass(20_000, 0)));
 }

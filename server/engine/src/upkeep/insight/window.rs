@@ -104,7 +104,7 @@ impl Window {
         }
         while let Some(next) = self.marks.get(1) {
             let is_in_first_half = reads(next) <= reads(&now) / 2;
-            let leaves_enough = now.counts.samples - next.counts.samples >= 2 * MISSES_MIN;
+            let leaves_enough = now.counts.samples - next.counts.samples >= MISSES_MIN;
             if age(&self.marks[0]) <= LENGTH_MAX_MS && !(is_in_first_half && leaves_enough) {
                 break;
             }

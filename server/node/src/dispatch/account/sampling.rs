@@ -1,4 +1,4 @@
-//! Brings sampled commands to `telemetry/hot_keys`, and to the request counters of their slots.
+//! Brings sampled commands to `telemetry/hot_keys`, and to the request counters of their slots. Also drives `telemetry/insight`.
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{CommandSpec, keys};
@@ -24,12 +24,17 @@ pub(super) fn sample_request(thread: &Thread, now: Timestamp, spec: &CommandSpec
     if !node.config.settings().key_sampling {
         return;
     }
-    node.telemetry.insight.replay(&node.engine);
     let keys = keys_of(spec, args);
     if let Some((cluster, first)) = node.cluster.as_ref().zip(keys.clone().next()) {
         cluster.replication().usage.add(Slot::of_key(first), Cost::Requests, requests);
     }
     keys.take(KEYS_MAX).for_each(|key| node.telemetry.hot_keys.add_requests(key, requests));
+}
+
+/// Lets the simulation of other sizes catch up with the commands that have run.
+#[inline]
+pub(super) fn replay(thread: &Thread) {
+    thread.node.telemetry.insight.replay(&thread.node.engine);
 }
 
 /// Counts a command for the HOTKEYS session, if one runs, and says whether to [`track`] it.

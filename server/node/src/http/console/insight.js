@@ -54,7 +54,8 @@ function drawCurve(canvas, sizes) {
     pen.fill();
     pen.font = `${isNow ? 600 : 400} 12px ${getComputedStyle(canvas).fontFamily}`;
     pen.fillStyle = themeColor(isNow ? 'good' : 'text');
-    pen.fillText(label(size), x, y - 10);
+    // The curve rises to the right.
+    pen.fillText(label(size), x - 7, y - 11);
     pen.fillStyle = themeColor(isNow ? 'good' : 'muted');
     pen.fillText(bytes(size.memory_bytes) + (isNow ? ' now' : ''), x, height - 6);
   }
@@ -69,7 +70,7 @@ function showCurve({ sizes, unknown, seconds, reads, unreachable }) {
   document.querySelector('#curve small').textContent = reads > 0 ? `last ${duration(1000 * seconds)}` : '';
   const notes = [];
   if (unknown) notes.push(unknown.text);
-  if (sizes.some(({ status }) => status === 'provisional')) notes.push('* Provisional: this size would not have filled yet.');
+  if (sizes.some(({ status }) => status === 'provisional')) notes.push('* Provisional: this size would not have been full all along.');
   if (unreachable.length > 0) notes.push(`Without ${unreachable.map(({ address }) => address).join(', ')}.`);
   show('#curve div', ...notes.map(empty));
 }
@@ -82,7 +83,7 @@ function showPatterns({ groups, scanning, scan_age_seconds: age }) {
   if (shown.length === 0) return show('#patterns div', empty(scanning ? 'Scanning the keys.' : 'No patterns.'));
   const row = (group) => [
     titled(h('code', group.pattern), group.pattern),
-    titled(bar(group.memory_share), percent(group.memory_share)),
+    titled(bar(group.memory_share, 'var(--accent)'), percent(group.memory_share)),
     bytes(group.bytes),
     ...[group.no_ttl_share, group.unread_share, group.hit_ratio].map(whole),
     ...['new', 'deleted', 'expired', 'evicted'].map((cause) => whole(group.miss_causes?.[cause])),

@@ -6,6 +6,7 @@ use nuthatch_proto::internal::rpc::KeyGroup;
 use super::exposition::{Exposition, Kind};
 use crate::ops::inspect::Inspector;
 use crate::ops::inspect::insight::{self, Curve, GroupShares};
+use crate::telemetry::escape::text;
 
 pub(super) fn write(out: &mut Exposition, inspector: &Inspector) {
     groups(out, &inspector.named_groups());
@@ -37,7 +38,7 @@ fn groups(out: &mut Exposition, groups: &[KeyGroup]) {
         let mut family = out.family(Kind::Gauge, name, help);
         for group in groups {
             if let Some(value) = value(group) {
-                family.sample(&[("group", &String::from_utf8_lossy(&group.pattern))], value);
+                family.sample(&[("group", &text(&group.pattern))], value);
             }
         }
     };

@@ -5,7 +5,7 @@ mod summary;
 
 use nuthatch_budget::UNLIMITED;
 use nuthatch_engine::internal::Eviction;
-use nuthatch_engine::internal::insight::{Counts, Memory, Simulation};
+use nuthatch_engine::internal::insight::{Counts, MISSES_MIN, Memory, Simulation};
 use nuthatch_proto::internal::rpc::InsightReport;
 use nuthatch_proto::slot::Slot;
 
@@ -24,6 +24,8 @@ const LIMIT_MIN: u64 = 16 << 20;
 const NAME_BYTES_MAX: usize = 128 << 10;
 /// How long a cache must have had few sampled keys before the simulation restarts with more. A flushed one often refills.
 const SPARSE_MS: u64 = 60_000;
+/// For how long after a restart for lost events the report gives that as its reason.
+const OVERFLOW_MS: u64 = 10_000;
 
 /// The reason of a node that has no keys of its own.
 const NO_KEYS: &str = "replica";
@@ -91,9 +93,11 @@ pub(crate) fn tick(node: &Node) -> bool {
     let conditions = conditions(node).ok();
     let mut running = node.telemetry.insight.0.lock();
     let now = node.time();
+    let follows_overflow = running.as_ref().is_some_and(|running| running.simulation.has_diverged());
     let is_outdated = |running: &mut Running| {
         running.sparse_since = running.simulation.is_sparse().then(|| running.sparse_since.unwrap_or(now.0));
-        Some(running.conditions) != conditions
+        follows_overflow
+            || Some(running.conditions) != conditions
             || running.sparse_since.is_some_and(|since| now.0 > since + SPARSE_MS)
     };
     if let Some(outdated) = running.take_if(is_outdated) {
@@ -104,7 +108,7 @@ pub(crate) fn tick(node: &Node) -> bool {
     let Running { simulation, .. } = running.get_or_insert_with(|| {
         let bytes = total_bytes(node) - 2 * name_bytes(node);
         let simulation = Simulation::start(&node.engine, bytes, conditions.eviction, memory);
-        Running { simulation, conditions, sparse_since: None }
+        Running { simulation, conditions, sparse_since: None, follows_overflow }
     });
     let totals = node.telemetry.total();
     simulation.tick(&node.engine, now, memory, totals.keyspace_hits, totals.keyspace_misses);
@@ -138,6 +142,10 @@ pub(crate) fn report(node: &Node) -> InsightReport {
     };
     let period = simulation.period();
     let counts = period.counts;
+    let follows_overflow = running.as_ref().is_some_and(|running| running.follows_overflow);
+    let is_recent = period.milliseconds < OVERFLOW_MS && counts.samples < MISSES_MIN;
+    let has_overflowed = simulation.has_diverged() || (follows_overflow && is_recent);
+    let reason = reason.or(has_overflowed.then_some("overflow"));
     InsightReport {
         reason: reason.unwrap_or_default().to_owned(),
         milliseconds: period.milliseconds,

@@ -14,10 +14,13 @@ use super::insight::name_bytes;
 use super::patterns::Patterns;
 use crate::state::Node;
 use crate::sys::clock;
+use crate::sys::memory::BUDGET;
 
 /// A pass is current for this multiple of its work, and at least for `LIFETIME_MIN`.
 const LIFETIME: u32 = 100;
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
+/// A pass is also old once the data has changed by one part in this many, as after a flush.
+const CHANGE_SHARE: u64 = 4;
 /// How many names of missed keys join those of stored keys, so that keys that are never stored get a pattern too.
 const MISSED_NAMES: usize = 256;
 
@@ -28,6 +31,8 @@ struct Pass {
     sums: BTreeMap<usize, KeyGroup>,
     began: Instant,
     work: Duration,
+    /// The node's data at its last step, in bytes.
+    data: u64,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -85,7 +90,10 @@ impl KeyGroups {
 
     /// Whether the last pass is missing or old.
     pub(super) fn is_due(&self) -> bool {
-        let is_current = |pass: &Pass| pass.began.elapsed() < LIFETIME_MIN.max(pass.work * LIFETIME);
+        let is_current = |pass: &Pass| {
+            let has_similar_data = BUDGET.data().abs_diff(pass.data) <= pass.data / CHANGE_SHARE;
+            has_similar_data && pass.began.elapsed() < LIFETIME_MIN.max(pass.work * LIFETIME)
+        };
         self.options.is_some() && !self.last_pass.as_ref().is_some_and(is_current)
     }
 
@@ -98,7 +106,8 @@ impl KeyGroups {
         let patterns = if named.is_empty() { learn(node) } else { Patterns::Named(named.clone()) };
         // A named group has its metrics even without keys.
         let sums = (0..named.len()).map(|group| (group, KeyGroup::default())).collect();
-        self.this_pass = Some(Pass { patterns: Arc::new(patterns), sums, began, work: Duration::ZERO });
+        self.this_pass =
+            Some(Pass { patterns: Arc::new(patterns), sums, began, work: Duration::ZERO, data: 0 });
     }
 
     /// Counts a key. Its slot is locked.
@@ -132,6 +141,7 @@ impl KeyGroups {
     pub(super) fn end_step(&mut self, node: &Node, work: Duration, ends_pass: bool) {
         if let Some(pass) = &mut self.this_pass {
             pass.work += work;
+            pass.data = BUDGET.data();
         }
         if ends_pass {
             self.last_pass = self.this_pass.take();

@@ -80,6 +80,11 @@ impl<'a> Curve<'a> {
             array::from_fn(|size| rate(&|report| report.simulated.get(size).copied().unwrap_or(0)));
 
         let given = reports.iter().map(|report| report.reason.as_str()).find(|reason| !reason.is_empty());
+        let milliseconds = reports.iter().map(|report| report.milliseconds).max().unwrap_or(0);
+        // After a failover, one node's few samples would weigh as much as the others' many.
+        let has_restarted = |report: &&InsightReport| {
+            report.milliseconds < milliseconds / 2 && report.samples < MISSES_MIN / reports.len() as u64
+        };
         let reason = if given.is_some() {
             given
         } else if sum(|report| report.lost_events) > sum(|report| report.events) / LOST_SHARE {
@@ -88,6 +93,8 @@ impl<'a> Curve<'a> {
             Some("few-misses")
         } else if sum(|report| report.sampled_keys) < KEYS_MIN {
             Some("few-keys")
+        } else if reports.iter().any(has_restarted) {
+            Some("starting")
         } else if (simulated[REAL_SIZE] - sampled).abs() >= MISMATCH_MAX * sampled {
             Some("mismatch")
         } else {
@@ -97,7 +104,8 @@ impl<'a> Curve<'a> {
         // Within the bounds, a size has the real misses times its simulated ones, divided by those of the real size.
         let correction = (misses / sampled).clamp(1.0 - SAMPLING_ERROR, 1.0 + SAMPLING_ERROR);
         let scale = correction * sampled / simulated[REAL_SIZE];
-        let limit = sum(|report| report.memory_limit);
+        let is_limited = reports.iter().all(|report| report.memory_limit > 0);
+        let limit = if is_limited { sum(|report| report.memory_limit) } else { 0 };
         let is_settled = reports.iter().all(|report| report.milliseconds >= SETTLED_MS);
         let sizes = array::from_fn(|size| {
             let status = if size == REAL_SIZE && reads > 0.0 {
@@ -123,7 +131,6 @@ impl<'a> Curve<'a> {
             let factor = FACTORS[size];
             Size { factor, bytes: (limit as f64 * factor) as u64, status, misses_per_second, is_safe }
         });
-        let milliseconds = reports.iter().map(|report| report.milliseconds).max().unwrap_or(0);
         Self { milliseconds, reads_per_second: reads, sizes, reason }
     }
 
@@ -137,15 +144,15 @@ impl<'a> Curve<'a> {
 /// What a reason's code means.
 pub(super) fn explain(reason: &str) -> &'static str {
     match reason {
-        "off" => "Nothing is sampled, because key-sampling is off.",
-        "replica" => "No node that answered owns keys. A replica leaves eviction to its primary.",
+        "off" => "A node with key-sampling no adds neither its reads nor its keys.",
+        "replica" => "There is no curve, because no primary with slots answered. Ask the primary.",
         "small-limit" => "Reads are not sampled under a memory limit of less than 16 MiB.",
-        "starting" => "Sampling is starting.",
+        "starting" => "There is no curve yet, because a node has only just begun to sample.",
         "database-rules" => "There is no curve for a node with limits or policies per database.",
         "no-limit" => "There is no curve without maxmemory or memory-limit.",
         "no-eviction" => "There is no curve, because maxmemory-policy is noeviction.",
         "overflow" => {
-            "There is no curve, because commands touched keys faster than the simulation could follow."
+            "There is no curve, because a command touched more keys than the simulation could follow."
         }
         "few-misses" => "There is too little traffic for a curve: the sampled keys must miss 1,000 times.",
         "few-keys" => "There are too few keys for a curve: the sample must have 150.",
@@ -204,6 +211,14 @@ mod tests {
             assert_eq!(Curve::of(&[&report]).reason, Some(reason));
             assert_eq!(misses(&report), [None, None, Some(21_000), None, None], "{reason}");
         }
+    }
+
+    #[test]
+    fn a_node_that_has_just_restarted_or_has_no_limit_leaves_the_sum_unknown() {
+        let restarted = InsightReport { milliseconds: 100, samples: 20, ..report() };
+        assert_eq!(Curve::of(&[&report(), &restarted]).reason, Some("starting"));
+        let unlimited = InsightReport { memory_limit: 0, ..report() };
+        assert_eq!(Curve::of(&[&report(), &unlimited]).sizes[REAL_SIZE].bytes, 0);
     }
 
     #[test]

@@ -63,6 +63,11 @@ pub(crate) async fn gather(node: &Node, with_groups: bool) -> Value {
     if owners.is_empty() {
         curve.reason = Some(NO_KEYS);
     }
+    if all.len() < answers.0.len() {
+        for size in &mut curve.sizes {
+            size.is_safe = false;
+        }
+    }
     let note = curve.reason.map(|code| {
         let nodes = all.iter().filter(|(_, report)| report.reason == code && node.in_cluster());
         let nodes: Value = nodes.map(|(answer, _)| answer.address.as_str()).collect();
