@@ -67,6 +67,22 @@ def users_text_stays_text(page):
         reader.join()
 
 
+def the_curve_and_the_patterns_are_shown(page):
+    expect(page.locator("#curve")).to_contain_text("There is no curve")
+    primaries = {primary for _, _, primary, _ in ranges()}
+    for primary in primaries:
+        call(primary, "CONFIG", "SET", "database-maxmemory-policy", "", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+    expect(page.locator("#curve")).to_contain_text("too little traffic")
+    client = Connection(owner(slot_of("a")))
+    for first in range(0, 110_000, 500):
+        keys = [f"{{a}}<b>x</b>:{number}" for number in range(first, first + 500)]
+        client.pipeline([("GET", key) for key in keys] + [("SET", key, 1) for key in keys])
+    expect(page.locator("#curve canvas")).to_have_attribute("aria-label", re.compile(r"^768 MiB: .*\*, 1.5 GiB: .* 3 GiB: "))
+    expect(page.locator("#patterns tr", has_text="{a}<b>x</b>:*")).to_contain_text("100%100%0%100%0%0%0%")
+    expect(page.locator("main b")).to_have_count(0)
+    screenshot(page, "insight")
+
+
 def a_migration_is_shown(page):
     source = owner(0)
     target = next(node for _, _, primary, node in ranges() if primary != source)
@@ -97,13 +113,14 @@ def a_failover_is_shown(page):
 
 
 def a_restricted_user_sees_no_keys(browser, console):
-    call(port, "ACL", "SETUSER", "viewer", "on", f">{PASSWORD}", "+info", "+scan", "%R~public:*")
+    call(port, "ACL", "SETUSER", "viewer", "on", f">{PASSWORD}", "+info", "+scan", "+memory|insight", "%R~public:*")
     call(port, "ACL", "SETUSER", "default", f">{PASSWORD}")
     login = {"username": "viewer", "password": PASSWORD}
     page = browser.new_page(http_credentials=login, viewport={"width": 420, "height": 900}, color_scheme="light")
     page.goto(console)
     expect(page.locator("#slow-log")).to_contain_text("lacks the permission +slowlog|get")
     expect(page.locator("#big-keys")).to_contain_text("No keys.")
+    expect(page.locator("#patterns")).to_contain_text("need read access to all keys")
     screenshot(page, "restricted")
 
 
@@ -120,7 +137,7 @@ with dev.cluster(binary, port, *options) as (_, console), sync_playwright() as p
     page.on("request", lambda request: request.url.startswith(console) or problems.append(request.url))
     page.goto(console)
     expect(page.locator("#summary")).to_contain_text("3 shards · 6 nodes")
-    for check in users_text_stays_text, a_migration_is_shown, a_failover_is_shown:
+    for check in users_text_stays_text, a_migration_is_shown, a_failover_is_shown, the_curve_and_the_patterns_are_shown:
         began = time.monotonic()
         check(page)
         assert not problems, problems

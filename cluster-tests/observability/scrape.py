@@ -4,6 +4,7 @@
 usage: scrape.py BINARY      Needs prometheus, promtool and redis-cli.
 """
 
+import itertools
 import json
 import re
 import subprocess
@@ -44,6 +45,21 @@ def configuration(work):
     return path
 
 
+def give_one_node_a_curve(cli):
+    """Rules per database prevent a curve, and too few keys or misses withhold it."""
+    setup = 'SET {a} 1\nCONFIG SET database-maxmemory "" maxmemory-policy allkeys-lru key-groups \'{a}"\\:*\'\n'
+    subprocess.run(cli, input=setup, text=True, stdout=subprocess.DEVNULL, check=True)
+    script = r"""for n = 1, 500 do redis.call('SET', '{a}"\\:' .. n + ARGV[1], 1) redis.call('GET', '{a}' .. n + ARGV[1]) end"""
+    batches = itertools.count(step=500)
+
+    def has_curve():
+        for _ in range(10):
+            subprocess.run([*cli, "EVAL", script, "1", "{a}", str(next(batches))], stdout=subprocess.DEVNULL, check=True)
+        return values("nuthatch_simulated_memory_bytes") and values("nuthatch_key_group_keys > 0")
+
+    wait("a node has a curve and groups", has_curve, every=0.1)
+
+
 subprocess.run(["promtool", "check", "config", DEPLOY / "prometheus/prometheus.yml"], check=True)
 subprocess.run(["promtool", "test", "rules", DEPLOY / "prometheus/alerts_test.yml"], check=True)
 
@@ -75,6 +91,7 @@ with dev.cluster(binary, port, *options, tls=True) as (work, _):
         assert values('sum(redis_commands_total{cmd="set"})') == [30]
         assert values(r'redis_errors_total{err="A\"}\\{"}') == [1]
         assert values("sum(nuthatch_raft_is_leader)") == [1]
+        give_one_node_a_curve(cli)
 
         rules = [rule for group in api("rules")["groups"] for rule in group["rules"]]
         queries, known = list(dashboard_queries()), set(api("label/__name__/values")) | standby_metrics

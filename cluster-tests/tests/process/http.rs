@@ -1,6 +1,7 @@
 //! The HTTP port: probes, metrics, the API and who may use them. The console is tested in a browser, by `.ci/observability`.
 
 mod hot_spots;
+mod insight;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

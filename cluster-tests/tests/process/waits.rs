@@ -103,11 +103,12 @@ const HELD: [Held; 8] = [
 /// Waits that end by themselves: the request, its name in the statistics, and how its reply begins.
 type Passing = (&'static str, &'static str, &'static str);
 
-const ON_ANY_NODE: [Passing; 8] = [
+const ON_ANY_NODE: [Passing; 9] = [
     ("LENGTH key", "strlen", ":0"),
     ("KEYS nothing*", "keys", "*0"),
     ("FT.CREATE index PREFIX 1 document: SCHEMA name TAG", "ft.create", "+OK"),
     ("FT.SEARCH index @name:{nobody} LIMIT 0 0", "ft.search", "*1"),
+    ("MEMORY INSIGHT", "memory|insight", "$"),
     ("MEMORY PURGE", "memory|purge", "+OK"),
     ("SAVE", "save", "+OK"),
     ("DEBUG SLEEP 0.01", "debug", "+OK"),

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use nuthatch_engine::Rng;
 use nuthatch_harness::{Server, eventually, wait_for};
+use serde_json::Value;
 
 use super::application::Application;
 use super::deployment::{Deployment, Node};
@@ -235,6 +236,7 @@ impl Run {
         self.check_library();
         self.check_sentinels();
         self.check_confinement();
+        self.check_insight();
         self.application.check(&self.deployment);
     }
 
@@ -291,6 +293,23 @@ impl Run {
                     && column(&mut sentinel, "REPLICAS", "flags") == vec!["slave"; deployment.nodes.len() - 1]
             });
         }
+    }
+
+    /// The report has all nodes of this release, and its groups have keys.
+    fn check_insight(&self) {
+        let nodes = &self.deployment.nodes;
+        let Some(current) = nodes.iter().find(|node| !node.is_old) else { return };
+        let is_complete = || {
+            let report: Value = serde_json::from_str(&current.server.run("MEMORY INSIGHT")).expect("JSON");
+            let lacking = report["unreachable"].as_array().expect("a list");
+            let is_named =
+                |node: &Node| lacking.iter().any(|one| one["address"] == node.server.address().to_string());
+            let has_keys = report["groups"][0]["keys"].as_u64() > Some(0);
+            let needs_keys = self.deployment.primaries().iter().any(|&index| !nodes[index].is_old);
+            let names_no_current_node = nodes.iter().all(|node| node.is_old || !is_named(node));
+            if names_no_current_node && (has_keys || !needs_keys) { Ok(()) } else { Err(report) }
+        };
+        assert_eq!(wait_for(is_complete), Ok(()));
     }
 
     /// A user with `db=` and `user-database` stays in its database on every node.
