@@ -229,7 +229,7 @@ impl Cache {
             .with(suites::SERVER_OPTIONS)
             .with(&options.server_options);
         let cpus = instructions::all_cpus()?;
-        let clustered = spec.with("--proxy-port {port1}");
+        let clustered = spec.with("--proxy-port {port1} --cluster-migration-evicts yes");
         let nodes = match options.change {
             Change::Nothing => vec![Server::start(&spec, &cpus)?],
             Change::Failover => cluster::start(&clustered, &cpus, 1, 1)?,
