@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
@@ -94,11 +95,11 @@ impl Insight {
     pub fn run(&self) -> Result<Exit, Error> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let session = self.target.connect().await?;
-            let (address, mut reply) = ask_any(&session).await?;
-            if reply.report.scanning {
+            let (address, reply) = ask_any(&session).await?;
+            if reply.report.scanning && io::stderr().is_terminal() {
                 tell("Scanning the keys...\n")?;
-                reply = wait_for_scan(&session, &address, reply, SCAN_TIMEOUT).await?;
             }
+            let reply = wait_for_scan(&session, &address, reply, SCAN_TIMEOUT).await?;
             self.format.print(&reply)?;
             Ok(if reply.report.unreachable.is_empty() { Exit::Success } else { Exit::Warning })
         })

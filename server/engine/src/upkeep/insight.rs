@@ -351,11 +351,14 @@ impl Simulation {
         }
         let Some(number) = number.or_else(|| self.add_record(event.key, event.time)) else { return };
         let before = self.records.all[number].status;
-        let status = match event.action {
-            Action::Hit => Status::Read,
-            Action::Write => Status::Unread,
-            _ if is_known => before,
-            _ => Status::Seeded,
+        let status = if event.action == Action::Write {
+            Status::Unread
+        } else if event.action == Action::Hit {
+            Status::Read
+        } else if is_known {
+            before
+        } else {
+            Status::Seeded
         };
         self.records.update(number, status, self.capped(event.item));
 
@@ -512,7 +515,7 @@ impl Simulation {
             Status::Read => Some(true),
             Status::Unread => Some(false),
             Status::Seeded if is_old => Some(false),
-            _ => None,
+            Status::Seeded | Status::Evicted | Status::Missed | Status::Expired | Status::Deleted => None,
         }
     }
 
