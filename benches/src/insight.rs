@@ -65,7 +65,7 @@ enum Change {
     Nothing,
     /// Each server has a replica, which takes over after a third of the requests.
     Failover,
-    /// One cluster goes from three shards to two, and then gets the requests again.
+    /// One cluster goes from three shards to two, and gets the requests twice before and twice after.
     Shrink,
 }
 
@@ -160,14 +160,18 @@ fn resize(options: &Options, policy: &str, trace: &[u64]) -> io::Result<Vec<Row>
 
 fn shrink(options: &Options, policy: &str, trace: &[u64]) -> io::Result<Vec<Row>> {
     let mut cache = Cache::start(options, policy, options.mib)?;
-    trace.chunks(DEPTH).try_for_each(|keys| cache.request(options, keys))?;
+    // The first pass warms the cache, so that the prediction and the result are for the same requests in the same state.
+    let replay_twice = |cache: &mut Cache| {
+        trace.chunks(DEPTH).chain(trace.chunks(DEPTH)).try_for_each(|keys| cache.request(options, keys))
+    };
+    replay_twice(&mut cache)?;
     let report = cache.report()?;
     let (half, now) = (predicted(&report, 1)?, predicted(&report, 2)?);
     let factor = 2.0_f64 / 3.0;
     let third = format!("127.0.0.1:{}", cache.nodes[2].port);
     cache.control(options, "remove", 0, &[&third, "--shards", "2"])?;
-    trace.chunks(DEPTH).try_for_each(|keys| cache.request(options, keys))?;
-    let real = cache.hit_ratio(cache.recent(u64::MAX).iter().sum::<u64>() / 4);
+    replay_twice(&mut cache)?;
+    let real = cache.hit_ratio(report["reads"].as_u64().unwrap_or(0));
     Ok(vec![Row {
         figure: "hits on 2 shards".to_owned(),
         predicted: now + (now - half) * factor.log2(),
