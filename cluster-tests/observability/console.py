@@ -71,13 +71,15 @@ def the_curve_and_the_patterns_are_shown(page):
     expect(page.locator("#curve")).to_contain_text("There is no curve")
     primaries = {primary for _, _, primary, _ in ranges()}
     for primary in primaries:
-        call(primary, "CONFIG", "SET", "database-maxmemory-policy", "", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+        limit = ["maxmemory", "1gb", "maxmemory-policy", "allkeys-lru"]
+        call(primary, "CONFIG", "SET", "database-maxmemory-policy", "", *limit)
     expect(page.locator("#curve")).to_contain_text("too little traffic")
     client = Connection(owner(slot_of("a")))
     for first in range(0, 110_000, 500):
         keys = [f"{{a}}<b>x</b>:{number}" for number in range(first, first + 500)]
         client.pipeline([("GET", key) for key in keys] + [("SET", key, 1) for key in keys])
-    expect(page.locator("#curve canvas")).to_have_attribute("aria-label", re.compile(r"^768 MiB: .*\*, 1.5 GiB: .* 3 GiB: "))
+    sizes = re.compile(r"^768 MiB: .*\*, 1.5 GiB: .* 3 GiB: ")
+    expect(page.locator("#curve canvas")).to_have_attribute("aria-label", sizes)
     expect(page.locator("#patterns tr", has_text="{a}<b>x</b>:*")).to_contain_text("100%100%0%100%0%0%0%")
     expect(page.locator("main b")).to_have_count(0)
     screenshot(page, "insight")

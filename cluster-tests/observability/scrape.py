@@ -49,12 +49,15 @@ def give_one_node_a_curve(cli):
     """Rules per database prevent a curve, and too few keys or misses withhold it."""
     setup = 'SET {a} 1\nCONFIG SET database-maxmemory "" maxmemory-policy allkeys-lru key-groups \'{a}"\\:*\'\n'
     subprocess.run(cli, input=setup, text=True, stdout=subprocess.DEVNULL, check=True)
-    script = r"""for n = 1, 500 do redis.call('SET', '{a}"\\:' .. n + ARGV[1], 1) redis.call('GET', '{a}' .. n + ARGV[1]) end"""
+    script = r"""for n = ARGV[1] + 1, ARGV[1] + 500 do
+        redis.call('SET', '{a}"\\:' .. n, 1) redis.call('GET', '{a}' .. n)
+    end"""
     batches = itertools.count(step=500)
 
     def has_curve():
         for _ in range(10):
-            subprocess.run([*cli, "EVAL", script, "1", "{a}", str(next(batches))], stdout=subprocess.DEVNULL, check=True)
+            command = [*cli, "EVAL", script, "1", "{a}", str(next(batches))]
+            subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
         return values("nuthatch_simulated_memory_bytes") and values("nuthatch_key_group_keys > 0")
 
     wait("a node has a curve and groups", has_curve, every=0.1)
