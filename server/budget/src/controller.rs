@@ -161,6 +161,14 @@ impl ProcessState {
     }
 }
 
+/// The process when keys were last evicted for its overhead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Eviction {
+    resident: u64,
+    /// All allocations that are not data.
+    buffers: u64,
+}
+
 /// The figures with which the state became tight or exhausted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stall {
@@ -182,8 +190,8 @@ pub(crate) struct Controller {
     pub(crate) new_code: u64,
     /// The sparse slabs that the last compaction could not empty.
     stuck: u64,
-    /// The resident memory when keys were last evicted for overhead. That is repeated only once this has changed.
-    evicted_at: Option<u64>,
+    /// Eviction for overhead is repeated only once one of these figures has changed.
+    evicted_at: Option<Eviction>,
     stall: Stall,
     /// When memory was last freed or plentiful, and how long ago that was.
     progressed_at: Duration,
@@ -250,6 +258,9 @@ impl Controller {
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();
         let error = noise + usage.reserved;
+        // Buffers that come and go may have taken what eviction freed, so the resident memory no longer shows its effect.
+        let buffers = usage.allocated.saturating_sub(usage.data);
+        self.evicted_at = self.evicted_at.filter(|then| then.buffers.abs_diff(buffers) <= noise);
         self.data = self.data.next(usage.data, report);
         self.stuck = self.stuck.min(report.sparse);
         self.may_recover = usage.can_evict;
@@ -290,13 +301,13 @@ impl Controller {
             (Releasing, Event::Released) => {
                 self.follow_overhead(overhead, 0, error);
                 let is_eviction_useful =
-                    self.evicted_at.is_none_or(|then| then.abs_diff(usage.resident) > noise);
+                    self.evicted_at.is_none_or(|then| then.resident.abs_diff(usage.resident) > noise);
                 if movable >= noise {
                     Compacting
                 } else if must_evict {
                     Evicting
                 } else if overhead > self.overhead && is_eviction_useful {
-                    self.evicted_at = Some(usage.resident);
+                    self.evicted_at = Some(Eviction { resident: usage.resident, buffers });
                     self.overhead = overhead;
                     Evicting
                 } else {
