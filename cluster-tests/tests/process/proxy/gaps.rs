@@ -167,5 +167,8 @@ fn a_target_of_invalidations_is_disconnected_after_its_node_was_forgotten() {
     eventually("it is forgotten", || listed(&nodes[0]) == 0);
     nodes[0].ok("CONFIG SET cluster-node-timeout 15000");
     entry.signal("CONT");
-    target.expect_closed();
+    // Its node may be reached again before it learns that it was forgotten, and then invalidates all keys.
+    let mut rest = String::new();
+    std::io::Read::read_to_string(&mut target, &mut rest).expect("the connection is closed");
+    assert!(["", ">2\r\n$10\r\ninvalidate\r\n_\r\n"].contains(&rest.as_str()), "{rest:?}");
 }
