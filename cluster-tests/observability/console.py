@@ -4,6 +4,7 @@
 usage: console.py BINARY [DIRECTORY]      Needs playwright and chromium. Screenshots go to DIRECTORY.
 """
 
+import itertools
 import os
 import re
 import shutil
@@ -75,12 +76,21 @@ def the_curve_and_the_patterns_are_shown(page):
         call(primary, "CONFIG", "SET", "database-maxmemory-policy", "", *limit)
     expect(page.locator("#curve")).to_contain_text("too little traffic")
     client = Connection(owner(slot_of("a")))
-    for first in range(0, 110_000, 500):
-        keys = [f"{{a}}<b>x</b>:{number}" for number in range(first, first + 500)]
-        client.pipeline([("GET", key) for key in keys] + [("SET", key, 1) for key in keys])
+    numbers = itertools.count()
+
+    # The simulation restarts whenever its node's slots change, so no fixed number of misses is sure to be enough.
+    def has_curve():
+        for _ in range(20):
+            keys = [f"{{a}}<b>x</b>:{next(numbers)}" for _ in range(500)]
+            client.pipeline([("GET", key) for key in keys] + [("SET", key, 1) for key in keys])
+        return page.locator("#curve canvas").is_visible()
+
+    wait("the curve is drawn", has_curve, every=0.1)
     sizes = re.compile(r"^768 MiB: .*\*, 1.5 GiB: .* 3 GiB: ")
     expect(page.locator("#curve canvas")).to_have_attribute("aria-label", sizes)
-    expect(page.locator("#patterns tr", has_text="{a}<b>x</b>:*")).to_contain_text("100%100%0%100%0%0%0%")
+    # Whether the keys from before a restart are unread is not known.
+    shares = re.compile("100%(100%|\\u2013)0%100%0%0%0%")
+    expect(page.locator("#patterns tr", has_text="{a}<b>x</b>:*")).to_contain_text(shares)
     expect(page.locator("main b")).to_have_count(0)
     screenshot(page, "insight")
 
