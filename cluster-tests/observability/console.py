@@ -78,7 +78,6 @@ def the_curve_and_the_patterns_are_shown(page):
     client = Connection(owner(slot_of("a")))
     numbers = itertools.count()
 
-    # The simulation restarts whenever its node's slots change, so no fixed number of misses is sure to be enough.
     def has_curve():
         for _ in range(20):
             keys = [f"{{a}}<b>x</b>:{next(numbers)}" for _ in range(500)]
@@ -88,9 +87,7 @@ def the_curve_and_the_patterns_are_shown(page):
     wait("the curve is drawn", has_curve, every=0.1)
     sizes = re.compile(r"^768 MiB: .*\*, 1.5 GiB: .* 3 GiB: ")
     expect(page.locator("#curve canvas")).to_have_attribute("aria-label", sizes)
-    # Whether the keys from before a restart are unread is not known.
-    shares = re.compile("100%(100%|\\u2013)0%100%0%0%0%")
-    expect(page.locator("#patterns tr", has_text="{a}<b>x</b>:*")).to_contain_text(shares)
+    expect(page.locator("#patterns tr", has_text="{a}<b>x</b>:*")).to_contain_text("100%100%0%100%0%0%0%")
     expect(page.locator("main b")).to_have_count(0)
     screenshot(page, "insight")
 

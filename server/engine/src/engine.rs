@@ -414,7 +414,10 @@ impl Engine {
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
         let place = Place { db, slot };
         let removed = flush_locked(cx, self, place, self.existing_slot(place)?.lock())?;
-        self.hash.trace.note_bulk_change();
+        // The simulation has left out a closed slot since it closed.
+        if self.is_open(slot) {
+            self.hash.trace.note_bulk_change();
+        }
         Some(removed)
     }
 
