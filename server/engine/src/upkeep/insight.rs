@@ -41,8 +41,8 @@ pub const MISSES_MIN: u64 = 1000;
 const STRIDE_MIN: u64 = 16;
 /// At this stride the simulation costs under 1% of the requests. A lower one is only for a cache that, when full, would
 /// otherwise have fewer than `KEYS_ENOUGH` sampled keys.
-const STRIDE_CHEAP: u64 = 80;
-const KEYS_ENOUGH: u64 = 512;
+const STRIDE_CHEAP: u64 = 110;
+const KEYS_ENOUGH: u64 = 384;
 /// How many keys tell the mean size.
 const SIZE_SAMPLES: usize = 16;
 /// Gives about 4,096 stored keys. More would cost time and gain no accuracy.
@@ -53,6 +53,8 @@ const LOG_BYTES_MAX: usize = 192 << 10;
 const FIXED_BYTES: usize = 48 << 10;
 /// At most one record in this many may be wrong.
 const LOST_SHARE: u64 = 50;
+/// The scale is measured afresh when the real cache has grown or shrunk by one part in this many.
+const RESCALE_SHARE: u64 = 16;
 /// How many slots one step of seeding reads.
 const SLOTS_PER_STEP: usize = 256;
 /// Further repeats of a merged event count as no use.
@@ -88,6 +90,8 @@ pub struct Simulation {
     memory: Memory,
     /// The cost of the sampled keys for each byte of the real cache.
     scale: f64,
+    /// The real cache's memory when `scale` was last replaced rather than averaged.
+    scaled_at: u64,
     capacities: [u64; FACTORS.len()],
     now: Mark,
     window: Window,
@@ -117,6 +121,7 @@ impl Simulation {
             among: eviction.map_or(Among::All, |eviction| eviction.among),
             memory,
             scale: 1.0 / STRIDE_MIN as f64,
+            scaled_at: 0,
             capacities: [u64::MAX; FACTORS.len()],
             now: Mark::default(),
             window: Window::new(Mark::default()),
@@ -249,14 +254,23 @@ impl Simulation {
     }
 
     /// Moves the capacities towards what the real cache holds now, by the fraction `weight`.
-    fn calibrate(&mut self, weight: f64) {
+    fn calibrate(&mut self, mut weight: f64) {
+        let Memory { used, limit, fixed } = self.memory;
+        // The share of fixed overheads falls as the cache fills, and an average would lag behind it.
+        if used.abs_diff(self.scaled_at) > used / RESCALE_SHARE {
+            self.scaled_at = used;
+            weight = 1.0;
+        }
+        self.scale += (self.measure_scale() - self.scale) * weight.min(1.0);
+        self.capacities = FACTORS.map(|factor| ((factor * limit as f64 - fixed as f64) * self.scale) as u64);
+    }
+
+    fn measure_scale(&self) -> f64 {
         let Memory { used, limit, fixed } = self.memory;
         // A nearly empty cache says little, so the nominal rate counts too.
         let prior = (limit / 64) as f64 + 1.0;
         let sampled = self.records.stored_bytes as f64 + prior / self.stride as f64;
-        let measured = sampled / (used.saturating_sub(fixed) as f64 + prior);
-        self.scale += (measured - self.scale) * weight.min(1.0);
-        self.capacities = FACTORS.map(|factor| ((factor * limit as f64 - fixed as f64) * self.scale) as u64);
+        sampled / (used.saturating_sub(fixed) as f64 + prior)
     }
 
     fn apply(&mut self, event: &Event, name: &[u8]) {
@@ -460,11 +474,11 @@ impl Simulation {
             {
                 return Some(number);
             }
-            let stride = self.stride.saturating_add(self.stride / 8);
-            self.scale *= self.stride as f64 / stride as f64;
-            self.stride = stride;
+            let scale_before = self.measure_scale();
+            self.stride = self.stride.saturating_add(self.stride / 8);
             let bound = self.key_bound();
             self.remove_all(|key| key.0 >= bound);
+            self.scale *= self.measure_scale() / scale_before;
             if !self.is_seeding() {
                 self.calibrate(0.0);
             }

@@ -1,5 +1,7 @@
 //! Runs the simulation beside a real engine that evicts.
 
+use nuthatch_proto::slot::Slot;
+
 use super::*;
 use crate::store::tuning::Uses;
 use crate::testing::Bench;
@@ -14,6 +16,8 @@ struct Cache {
     simulation: Simulation,
     eviction: Eviction,
     limit: u64,
+    /// Memory that no key accounts for, and of which the simulation is not told.
+    overhead: u64,
     chart: Chart,
 }
 
@@ -22,13 +26,14 @@ impl Cache {
         let bench = Bench::new();
         bench.engine.track_uses(0, uses);
         let simulation = Simulation::start(&bench.engine, BYTES, Some(eviction), Memory::default());
-        let mut cache = Self { bench, simulation, eviction, limit, chart: Chart::default() };
+        let mut cache = Self { bench, simulation, eviction, limit, overhead: 0, chart: Chart::default() };
         cache.tick();
         cache
     }
 
     fn memory(&self) -> Memory {
-        Memory { used: self.bench.engine.database_usage(0).bytes, limit: self.limit, fixed: 0 }
+        let used = self.overhead + self.bench.engine.database_usage(0).bytes;
+        Memory { used, limit: self.limit, fixed: 0 }
     }
 
     fn tick(&mut self) {
@@ -44,7 +49,7 @@ impl Cache {
 
     fn run(&mut self, line: &str) -> String {
         let reply = self.bench.run(line);
-        while self.bench.engine.database_usage(0).bytes > self.limit {
+        while self.memory().used > self.limit {
             let (engine, mut cx) = self.bench.parts();
             assert_eq!(evict(engine, &mut cx, self.eviction, &mut self.chart), Evicted::Key);
         }
@@ -128,7 +133,8 @@ fn a_larger_cache_keeps_an_evicted_key_until_it_is_deleted_or_expires() {
         cache.run(&format!("SET {key} 1 EX 100"));
     }
     let mut fillers = 0..;
-    while cache.run(&format!("EXISTS {}", keys.join(" "))) != ":0" {
+    // A lookup would store the keys again in the caches that have evicted them.
+    while cache.run("KEYS key*").contains("key") {
         cache.bench.now += 1024;
         for n in fillers.by_ref().take(200) {
             cache.run(&format!("SET {n} 1"));
@@ -178,6 +184,38 @@ fn the_simulated_real_size_misses_as_often_as_the_real_cache() {
 }
 
 #[test]
+fn the_simulated_real_size_fills_with_the_real_cache_despite_an_overhead() {
+    let mut cache = Cache::new(LRU, Uses::Time, 1_000_000);
+    cache.overhead = 400_000;
+    for round in 0..2 {
+        let mut n = 0;
+        while cache.memory().used < 900_000 {
+            cache.run(&format!("SET {n} value"));
+            n += 1;
+        }
+        cache.tick();
+        let held = cache.simulation.records.caches[REAL_SIZE].keys;
+        assert!(held > cache.simulation.sampled_keys() * 97 / 100, "{held} in round {round}");
+        cache.run("FLUSHALL");
+    }
+}
+
+#[test]
+fn only_the_flush_of_an_open_slot_needs_a_restart() {
+    let mut cache = Cache::new(LRU, Uses::Time, 1 << 20);
+    let [closed, open] = ["a", "b"].map(|key| {
+        cache.run(&format!("SET {key} 1"));
+        Slot::of_key(key.as_bytes())
+    });
+    cache.bench.engine.set_gate(closed, Gate::Shut);
+    let before = Simulation::bulk_changes(&cache.bench.engine);
+    for (slot, changes) in [(closed, 0), (open, 1)] {
+        assert_eq!(cache.bench.flush_slot(slot), 1);
+        assert_eq!(Simulation::bulk_changes(&cache.bench.engine) - before, changes);
+    }
+}
+
+#[test]
 fn permanent_keys_can_exceed_a_size_under_a_volatile_policy() {
     let mut cache = Cache::new(Eviction { among: Among::Expiring, ..LRU }, Uses::Time, 250_000);
     let mut n = 0;
@@ -202,7 +240,7 @@ fn seeding_finds_the_sampled_keys_within_the_records() {
     cache.tick();
     let sampled =
         Vec::from_iter(keys.iter().filter(|key| cache.key_id(key).0 < cache.simulation.key_bound()));
-    assert!(cache.simulation.stride > STRIDE_MIN && sampled.len() > 300, "{}", sampled.len());
+    assert!(cache.simulation.stride > STRIDE_MIN && sampled.len() > 200, "{}", sampled.len());
     assert_eq!(cache.simulation.sampled_keys(), sampled.len());
     assert_eq!(cache.simulation.records.caches[0].keys, sampled.len());
 
