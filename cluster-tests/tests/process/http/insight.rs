@@ -69,11 +69,11 @@ impl Application {
         Self { client, rng: Rng::new(1), hits: Vec::new() }
     }
 
-    /// Reads among 80 MB of values, of which some are far more popular.
+    /// Reads among a million values of 1 kB, by Zipf's law with the exponent 0.9.
     fn run(&mut self, reads: usize) {
         for _ in 0..reads / DEPTH {
             let mut keys = Vec::from_iter(
-                (0..DEPTH).map(|_| self.rng.below(1000).pow(3) / 12_000 + self.rng.below(300)),
+                (0..DEPTH).map(|_| (1.0 + self.rng.below(3_000_000) as f64 / 1e6).powi(10) as usize),
             );
             keys.sort_unstable();
             keys.dedup();
@@ -113,16 +113,16 @@ fn the_curve_predicts_servers_with_half_and_double_the_memory() {
     // A script must not overflow the queue. One huge command does, and must not distort what follows.
     server.connect().run_words(&[
         "EVAL",
-        "for n = 1, 30000 do redis.call('SETRANGE', 'old:' .. n, 500, 1) end",
+        "for n = 1, 60000 do redis.call('SETRANGE', 'old:' .. n, 250, 1) end",
         "0",
     ]);
     assert_eq!(insight(&server)["unknown"]["code"], "few-misses");
-    server.run(&format!("DEL {}", Vec::from_iter((1..=30_000).map(|n| format!("old:{n}"))).join(" ")));
+    server.run(&format!("DEL {}", Vec::from_iter((1..=60_000).map(|n| format!("old:{n}"))).join(" ")));
     assert_eq!(insight(&server)["unknown"]["code"], "overflow");
 
     let mut applications = [&others[0], &server, &others[1]].map(|server| Application::new(server.connect()));
     for application in &mut applications {
-        application.run(400_000);
+        application.run(300_000);
     }
     let report = insight(&server);
     for (size, application) in (1..).zip(&applications) {
@@ -135,7 +135,6 @@ fn the_curve_predicts_servers_with_half_and_double_the_memory() {
     assert_near(&group(&report, "item:*")["hit_ratio"], applications[1].hit_ratio(&report), 0.08);
     assert_eq!(http.api("insight")["sizes"][0]["memory_bytes"], 8 << 20);
     assert!(succeed(&line).contains("32.00 MiB (now)"));
-    expect(&format!("doctor {}", server.address()), 2, "NOTE cache-too-small: Twice the memory would remove");
 
     let misses = |size| http.metric(&format!(r#"nuthatch_simulated_misses_total{{memory="{size}"}}"#));
     assert!(misses("0.25") > misses("1") && misses("1") > misses("2") && misses("4").is_some());
@@ -150,6 +149,21 @@ fn the_curve_predicts_servers_with_half_and_double_the_memory() {
             && !http.get("/metrics").1.contains("item:")
             && !server.log().contains("item:")
     );
+}
+
+#[test]
+fn doctor_notes_a_cache_that_is_too_small() {
+    simulate!();
+    let server = Server::standalone(SERVER, &["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]);
+    let client = &mut server.connect();
+    let doctor = format!("doctor {}", server.address());
+    eventually("doctor advises more memory", || {
+        run_for(client, 0..22_000, "STRLEN item:#");
+        run_for(client, 0..22_000, "SETRANGE item:# 1000 x");
+        crate::subcommands::nuthatch(&doctor)
+            .1
+            .contains("NOTE cache-too-small: Twice the memory would remove")
+    });
 }
 
 #[test]
@@ -190,8 +204,13 @@ fn groups_have_their_memory_and_the_causes_of_their_misses() {
     client.run("SETRANGE user:big:cart 36000000 x");
     run_for(client, 0..30_000, "DEL user:#:cart");
     eventually("the pages expire", || server.run("DBSIZE") == "210001");
-    run_for(client, 0..120_000, "HLEN user:#:cart");
-    run_for(client, 0..120_000, "STRLEN page/#.html");
+    // The report may cover only the later reads, so those must have the same mix.
+    for offset in (0..30_000).step_by(1000) {
+        for first in (offset..120_000).step_by(30_000) {
+            run_for(client, first..first + 1000, "HLEN user:#:cart");
+            run_for(client, first..first + 1000, "STRLEN page/#.html");
+        }
+    }
 
     let report = scanned(&server, |report| group(report, "page/*")["keys"] == 60_000);
     let [profiles, carts, pages] =
@@ -264,16 +283,13 @@ fn a_cluster_has_a_curve_again_after_a_failover_and_a_resharding() {
     let mut application = Application::new(cluster[1].connect_proxy());
     let mut check = || {
         insight(&cluster[2]);
-        eventually("the sample has enough misses", || {
+        let with_curve = || {
             application.run(60_000);
-            let code = insight(&cluster[0])["unknown"]["code"].take();
-            code != "few-misses" && code != "starting"
-        });
-        let report = insight(&cluster[0]);
-        assert_eq!(
-            (&report["unknown"], &report["sizes"][2]["memory_bytes"]),
-            (&Value::Null, &json!(32 << 20))
-        );
+            let report = insight(&cluster[0]);
+            if report["unknown"].is_null() { Ok(report) } else { Err(report) }
+        };
+        let report = wait_for(with_curve).unwrap_or_else(|report| panic!("{report:#}"));
+        assert_eq!(report["sizes"][2]["memory_bytes"], 32 << 20);
         let ratios = [0, 1, 2].map(|size| report["sizes"][size]["hit_ratio"].as_f64());
         assert!(ratios[0] < ratios[1] && ratios[1] < ratios[2], "{report}");
         assert!(group(&report, "item:*")["memory_share"].as_f64() > Some(0.9), "{report}");
