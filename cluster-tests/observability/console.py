@@ -93,12 +93,12 @@ def the_curve_and_the_patterns_are_shown(page):
 
 
 def a_migration_is_shown(page):
-    source = owner(0)
+    first, source = next((first, primary) for first, last, primary, _ in ranges() if last - first >= 15)
     target = next(node for _, _, primary, node in ranges() if primary != source)
-    keys = [key for key in map(str, range(1_000_000)) if slot_of(key) < 16][:400]
+    keys = [key for key in map(str, range(1_000_000)) if first <= slot_of(key) < first + 16][:400]
     Connection(source).pipeline([("SET", key, "x" * 20_000) for key in keys])
     call(source, "CONFIG", "SET", "cluster-migration-max-rate", 200_000)
-    call(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 15, "NODE", target)
+    call(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, first + 15, "NODE", target)
     expect(page.locator("#migrations")).to_contain_text(re.compile(r"moving · [1-9]\d?%.*0 of 16 slots"))
     screenshot(page, "migration")
     call(source, "CONFIG", "SET", "cluster-migration-max-rate", 0)
