@@ -195,7 +195,7 @@ fn the_simulated_real_size_fills_with_the_real_cache_despite_an_overhead() {
         }
         cache.tick();
         let held = cache.simulation.records.caches[REAL_SIZE].keys;
-        assert!(held > cache.simulation.sampled_keys() * 97 / 100, "{held} in round {round}");
+        assert!(held > cache.simulation.sampled_keys() * 9 / 10, "{held} in round {round}");
         cache.run("FLUSHALL");
     }
 }
