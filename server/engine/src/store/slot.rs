@@ -164,8 +164,13 @@ fn renew(cx: &mut Context<'_>, hasher: &KeyHash, db: usize, entry: &mut Entry) {
         return;
     }
     let uses = hasher.uses(db);
-    let before = hasher.usage(db, entry, uses, cx.now);
-    entry.set_used(before.renewed(uses, hasher.queues(db), cx.now, cx.rng));
+    // A time needs no earlier value, and reading that would add 1% to a GET.
+    let stamp = if uses == Uses::Time {
+        Stamp::time(cx.now)
+    } else {
+        hasher.usage(db, entry, uses, cx.now).renewed(uses, hasher.queues(db), cx.now, cx.rng)
+    };
+    entry.set_used(stamp);
 }
 
 fn show_hidden_fields(hasher: &KeyHash, entry: &mut Entry) {
