@@ -283,13 +283,16 @@ fn a_cluster_has_a_curve_again_after_a_failover_and_a_resharding() {
     let mut application = Application::new(cluster[1].connect_proxy());
     let mut check = || {
         insight(&cluster[2]);
-        let with_curve = || {
+        eventually("the sample has enough misses", || {
             application.run(60_000);
-            let report = insight(&cluster[0]);
-            if report["unknown"].is_null() { Ok(report) } else { Err(report) }
-        };
-        let report = wait_for(with_curve).unwrap_or_else(|report| panic!("{report:#}"));
-        assert_eq!(report["sizes"][2]["memory_bytes"], 32 << 20);
+            let code = insight(&cluster[0])["unknown"]["code"].take();
+            code != "few-misses" && code != "starting"
+        });
+        let report = insight(&cluster[0]);
+        assert_eq!(
+            (&report["unknown"], &report["sizes"][2]["memory_bytes"]),
+            (&Value::Null, &json!(32 << 20))
+        );
         let ratios = [0, 1, 2].map(|size| report["sizes"][size]["hit_ratio"].as_f64());
         assert!(ratios[0] < ratios[1] && ratios[1] < ratios[2], "{report}");
         assert!(group(&report, "item:*")["memory_share"].as_f64() > Some(0.9), "{report}");
