@@ -11,7 +11,7 @@ VALKEY_ONLY = ("CLIENT CAPA", "DELIFEQ", "SCRIPT SHOW")
 EXCLUDED = {
     "JSON.*, BF.*, LMOVEM, BLMOVEM, SDIFFCARD, SUNIONCARD, CLIENT MAINT_NOTIFICATIONS": "The peers' builds lack them.",
     "XIDMPRECORD": "Its result depends on the time.",
-    "CLIENT AFTER, CLIENT DURABILITY, CLIENT POSITION, CLIENT STALENESS": "Only Nuthatch has them.",
+    "CLIENT AFTER, CLIENT DURABILITY, CLIENT POSITION, CLIENT STALENESS, MEMORY INSIGHT": "Only Nuthatch has them.",
     "FT.*": "Neither peer is installed with search. Recorded answers of Redis Stack are compared instead.",
     "MC.*": "They are internal to the Memcached port, which is compared with memcached.",
     "* HELP, LOLWUT, LATENCY DOCTOR, MEMORY DOCTOR": "They have their own texts.",
