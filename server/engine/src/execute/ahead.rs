@@ -144,13 +144,17 @@ impl Engine {
     /// The second hint: the place in the slot's table where the key would be.
     #[inline]
     pub fn prefetch_bucket(&self, db: usize, key: Awaited) {
-        self.each_slot(db, &[key], None, SlotData::prefetch_bucket);
+        if let Some(data) = self.peek(db, key.slot) {
+            data.prefetch_bucket(key.hash);
+        }
     }
 
     /// The third hint: the key itself and its value.
     #[inline]
     pub fn prefetch_entry(&self, db: usize, key: Awaited) {
-        self.each_slot(db, &[key], None, prefetch_entry);
+        if let Some(data) = self.peek(db, key.slot) {
+            prefetch_entry(&data, key.hash);
+        }
     }
 
     /// The second and third hints for all keys of a window.
@@ -160,14 +164,14 @@ impl Engine {
     }
 
     /// The same for a caller that holds a slot's lock.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch_keys_holding(&self, db: usize, keys: &[Awaited], held: HeldSlot<'_>) {
         self.each_slot(db, keys, held, SlotData::prefetch_bucket);
         self.each_slot(db, keys, held, prefetch_entry);
     }
 
     /// Locks once for consecutive keys of one slot: each lock waits for the loads before it.
-    #[inline]
+    #[inline(always)]
     fn each_slot(&self, db: usize, keys: &[Awaited], held: HeldSlot<'_>, hint: impl Fn(&SlotData, u64)) {
         for run in keys.chunk_by(|one, next| one.slot == next.slot) {
             let (slot, guard) = (run[0].slot, self.peek(db, run[0].slot));

@@ -173,15 +173,17 @@ pub(super) fn lacks_its_shard(env: &Env<'_>, side: &EngineSide) -> bool {
 }
 
 /// Whether the keys of a command are served here.
-#[inline]
-pub(super) fn keys_here(
-    env: &Env<'_>,
-    session: &mut Session,
-    Command { spec, args, slot }: Command<'_>,
-) -> Result<(), Redirect> {
+#[inline(always)]
+pub(super) fn keys_here(env: &Env<'_>, session: &mut Session, command: Command<'_>) -> Result<(), Redirect> {
     let Some(view) = &env.view else { return Ok(()) };
-    let access = access(spec, session);
-    session.asking = false;
+    let asking = std::mem::take(&mut session.asking);
+    // The usual case needs no call.
+    if command.spec.has_one_key() && view.served.has(command.slot) {
+        return Ok(());
+    }
+    let Command { spec, args, slot } = command;
+    let mut access = access(spec, session);
+    access.asking |= asking;
     check_keys(env.thread, session, view, spec, args, slot, access)
 }
 
@@ -257,7 +259,6 @@ fn access(spec: &CommandSpec, session: &Session) -> Access {
 }
 
 /// Whether the command is served here; `slot` is that of its first key.
-#[inline]
 fn check_keys(
     thread: &Thread,
     session: &Session,
