@@ -153,9 +153,12 @@ impl Chart {
         for db in databases.take_while(|&db| self.db.is_none_or(|own| own == db)).filter(has_any) {
             for place in engine.occupied(db, 0).map(|slot| Place { db, slot }) {
                 let Some(slot) = engine.existing_slot(place) else { continue };
-                // One command may hold thousands of slots.
-                let may_wait = skipped == 0 || self.in_use.is_some();
-                let data = if may_wait { self.lock(engine, place) } else { slot.try_lock() };
+                let data = match &self.in_use {
+                    Some(in_use) => in_use.try_lock(engine, place),
+                    None if skipped == 0 => slot.lock_unless_busy(),
+                    // One command may hold thousands of slots.
+                    None => slot.try_lock(),
+                };
                 let Some(data) = data else {
                     skipped += 1;
                     counts.shut = true;
