@@ -47,6 +47,9 @@ impl Drop for Background {
 
 impl Builder {
     /// Like [`Self::connect`], without an async runtime.
+    ///
+    /// # Errors
+    /// As for [`Self::connect`].
     pub fn connect_blocking(self) -> Result<BlockingClient, Error> {
         let blocking = BlockingClient::new(&self.connect_lazy()?)?;
         blocking.block_on(blocking.client.cluster.connect())?;
@@ -56,11 +59,17 @@ impl Builder {
 
 impl BlockingClient {
     /// See [`Client::connect`].
+    ///
+    /// # Errors
+    /// As for [`Client::connect`].
     pub fn connect(url: &str) -> Result<Self, Error> {
         Builder::from_url(url)?.connect_blocking()
     }
 
     /// Wraps a client, such as a [lazy](Builder::connect_lazy) one, and starts a thread for it.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
     pub fn new(client: &Client) -> Result<Self, Error> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("nuthatch-client").enable_all().build();
@@ -96,26 +105,33 @@ impl BlockingClient {
     }
 
     /// See [`Client::run`].
+    #[doc = call_errors!()]
     pub fn run<T>(&self, command: Command<T>) -> Result<T, Error> {
         self.block_on(self.client.run(command))
     }
 
     /// See [`Client::get_as`].
+    #[doc = call_errors!()]
     pub fn get_as<T: FromReply>(&self, key: impl ToArg) -> Result<Option<T>, Error> {
         self.block_on(self.client.get_as(key))
     }
 
     /// See [`Client::batch`].
+    #[doc = call_errors!()]
     pub fn batch<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
         self.block_on(self.client.batch(batch))
     }
 
     /// See [`Client::atomic`].
+    #[doc = call_errors!()]
     pub fn atomic<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
         self.block_on(self.client.atomic(batch))
     }
 
     /// See [`Client::get_or_load`]. The loader may block, and may use this client.
+    ///
+    /// # Errors
+    /// As for [`Client::get_or_load`].
     pub fn get_or_load<T: ToArg + FromReply, E>(
         &self,
         key: impl ToArg,
@@ -126,6 +142,7 @@ impl BlockingClient {
     }
 
     /// See [`Client::invalidate`].
+    #[doc = call_errors!()]
     pub fn invalidate(&self, key: impl ToArg) -> Result<(), Error> {
         self.block_on(self.client.invalidate(key))
     }

@@ -80,6 +80,9 @@ impl Client {
     }
 
     /// Connects with default options to the servers in a URL; see [`Builder::from_url`].
+    ///
+    /// # Errors
+    /// The URL is invalid, no seed answers, or the server refuses the login.
     pub async fn connect(url: &str) -> Result<Self, Error> {
         Builder::from_url(url)?.connect().await
     }
@@ -117,11 +120,13 @@ impl Client {
     /// - `WAIT` and `WAITAOF` go to every connection with unconfirmed writes of any clone, except blocking pops, and
     ///   return the lowest count: 0 if such a connection was lost. [`Durability::Replicas`](crate::Durability::Replicas)
     ///   confirms one particular write.
+    #[doc = call_errors!()]
     pub async fn command(&self, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
         self.execute(&Request::new(arguments)?).await
     }
 
     /// Runs a command at that node, known or not, and follows no redirection.
+    #[doc = call_errors!()]
     pub async fn command_at(&self, address: &str, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
         self.execute_at(&Request::new(arguments)?, self.cluster.node(address)).await
     }
@@ -142,12 +147,18 @@ impl Client {
     }
 
     /// Fetches the slot map now. Routing does not need this: the client also refreshes the map by itself.
+    ///
+    /// # Errors
+    /// No node answers. The client then keeps its map.
     pub async fn refresh(&self) -> Result<(), Error> {
         self.cluster.refresh().await
     }
 
     /// Has that node take a snapshot, and starts to download it as an RDB file. The deadline does not apply: the
     /// transfer fails when the node is silent for the [stall timeout](Builder::stall_timeout).
+    ///
+    /// # Errors
+    /// The node cannot be reached, or refuses to send a snapshot.
     pub async fn snapshot(&self, address: &str) -> Result<Snapshot, Error> {
         let address = address.into();
         Snapshot::request(&address, &self.cluster.environment).await.map_err(|kind| {
@@ -163,6 +174,7 @@ impl Client {
     }
 
     /// Runs a typed command from [`cmd`](crate::cmd).
+    #[doc = call_errors!()]
     pub async fn run<T>(&self, command: Command<T>) -> Result<T, Error> {
         match &command.request {
             Ok(request) => self.execute(request).await.and_then(command.parse),

@@ -43,6 +43,7 @@ macro_rules! commands {
         impl Client {$(
             $(#[$meta])*
             #[doc = concat!("\n\nSends `", $command, "`.")]
+            #[doc = call_errors!()]
             pub fn $name(&self, $($parameter: $type),*) -> impl Future<Output = Result<$reply, Error>> + Send {
                 self.run($name($($parameter),*))
             }
@@ -50,6 +51,7 @@ macro_rules! commands {
 
         impl crate::BlockingClient {$(
             #[doc = concat!("See [`Client::", stringify!($name), "`].")]
+            #[doc = call_errors!()]
             pub fn $name(&self, $($parameter: $type),*) -> Result<$reply, Error> {
                 self.run($name($($parameter),*))
             }

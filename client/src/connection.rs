@@ -3,13 +3,15 @@
 //! The task also enforces the deadlines, with one timer for all requests. It alone knows whether a request was written,
 //! so it alone decides between "not sent" and "unknown". A closed connection stays closed; its node opens another.
 
+mod dial;
 mod session;
 pub(crate) mod wire;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
+use std::thread::ThreadId;
 
 use bytes::Bytes;
 use nuthatch_proto::resp::Frame;
@@ -18,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::session::Session;
 use self::wire::Wire;
+use crate::credentials::Credentials;
 use crate::error::ErrorKind;
 use crate::events::Events;
 use crate::options::Options;
@@ -42,14 +45,69 @@ pub(crate) struct Environment {
     pub(crate) clustered: AtomicBool,
     /// Whether members of the single layout are used as standalone servers.
     pub(crate) hides_cluster: AtomicBool,
+    /// What the provider of credentials returned last.
+    latest_login: Mutex<Option<Credentials>>,
+    /// How often a connection has answered several callers at once.
+    bursts: AtomicU64,
 }
 
 impl Environment {
     pub(crate) fn new(options: Options) -> Arc<Self> {
-        let (counters, hint, routine, events, clustered) = Default::default();
+        let (counters, hint, routine, events, clustered, latest_login, bursts) = Default::default();
         let hides_cluster = AtomicBool::new(options.sentinel.is_some());
-        Arc::new(Self { options, counters, hint, routine, events, clustered, hides_cluster })
+        Arc::new(Self {
+            options,
+            counters,
+            hint,
+            routine,
+            events,
+            clustered,
+            hides_cluster,
+            latest_login,
+            bursts,
+        })
     }
+
+    /// The credentials for a login now.
+    pub(crate) async fn login(&self) -> Result<Option<Credentials>, ErrorKind> {
+        let Some(provide) = &self.options.credentials else {
+            return Ok(Credentials::from_parts(self.options.username.clone(), self.options.password.clone()));
+        };
+        let login = Some(provide().await?);
+        lock(&self.latest_login).clone_from(&login);
+        Ok(login)
+    }
+
+    pub(crate) fn latest_login(&self) -> Option<Credentials> {
+        lock(&self.latest_login).clone()
+    }
+}
+
+/// The task that makes a call, or the thread if the call runs outside any task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Caller {
+    Task(tokio::task::Id),
+    Thread(ThreadId),
+}
+
+impl Caller {
+    pub(crate) fn current() -> Self {
+        match tokio::task::try_id() {
+            Some(id) => Self::Task(id),
+            None => Self::Thread(std::thread::current().id()),
+        }
+    }
+}
+
+/// What an open connection is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Status {
+    Connecting,
+    /// Every request has been answered.
+    Idle,
+    Busy,
+    /// One request has long kept the others waiting.
+    Blocked,
 }
 
 /// How a call failed on its way to or from a node.
@@ -60,8 +118,15 @@ pub(crate) struct Failure {
     pub(crate) unsent: bool,
 }
 
+impl Failure {
+    /// Whether a read was failed so that it can leave a blocked connection.
+    pub(crate) fn is_held_up(&self) -> bool {
+        self.kind == held_up()
+    }
+}
+
 /// Encoded commands that are written in one piece.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Payload {
     pub(crate) bytes: Bytes,
     pub(crate) replies: usize,
@@ -71,11 +136,23 @@ pub(crate) struct Payload {
     pub(crate) refreshes: bool,
     /// Its caller waits for the reply until the deadline, even beyond the stall timeout.
     pub(crate) outlasts_stall: bool,
+    /// It only reads, and fails at once if another request blocks the connection, so that its caller retries on another.
+    pub(crate) is_movable: bool,
+    /// Whose order it is part of.
+    pub(crate) caller: Option<Caller>,
 }
 
 impl Payload {
     pub(crate) fn new(bytes: Bytes, replies: usize) -> Self {
-        Self { bytes, replies, blocks: false, refreshes: false, outlasts_stall: false }
+        Self {
+            bytes,
+            replies,
+            blocks: false,
+            refreshes: false,
+            outlasts_stall: false,
+            is_movable: false,
+            caller: None,
+        }
     }
 }
 
@@ -129,9 +206,36 @@ struct Queue {
     contended: bool,
     /// The node has left the slot map, and the session has not seen that yet.
     retired: bool,
-    established: bool,
     closed: Option<ErrorKind>,
     session: Option<Waker>,
+}
+
+/// What every call reads of all connections in a pool. It has its own cache line, because every call changes a queue.
+#[derive(Debug)]
+#[repr(align(64))]
+pub(crate) struct Health {
+    open: AtomicBool,
+    /// A [`Status`]. It becomes idle, and ceases to be, only while the queue is locked.
+    status: AtomicU8,
+}
+
+impl Health {
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+
+    fn set_closed(&self) {
+        self.open.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        const ALL: [Status; 4] = [Status::Connecting, Status::Idle, Status::Busy, Status::Blocked];
+        ALL[usize::from(self.status.load(Ordering::Acquire))]
+    }
+
+    fn set_status(&self, status: Status) {
+        self.status.store(status as u8, Ordering::Release);
+    }
 }
 
 /// The state between a connection's callers and its session.
@@ -139,7 +243,9 @@ struct Queue {
 struct Shared {
     environment: Arc<Environment>,
     queue: Mutex<Queue>,
-    open: AtomicBool,
+    health: Arc<Health>,
+    /// The credentials that it has or is about to get.
+    login: Mutex<Option<Credentials>>,
     space: Notify,
 }
 
@@ -171,18 +277,36 @@ impl Connection {
         connect: impl Future<Output = Result<Wire, ErrorKind>> + Send + 'static,
         observer: Option<Box<dyn Observer>>,
     ) -> Self {
-        let (environment, open) = (Arc::clone(environment), AtomicBool::new(true));
-        let shared = Arc::new(Shared { environment, queue: Mutex::default(), open, space: Notify::new() });
+        let shared = Arc::new(Shared {
+            environment: Arc::clone(environment),
+            queue: Mutex::default(),
+            health: Arc::new(Health {
+                open: AtomicBool::new(true),
+                status: AtomicU8::new(Status::Connecting as u8),
+            }),
+            login: Mutex::default(),
+            space: Notify::new(),
+        });
         tokio::spawn(Session::new(Arc::clone(&shared), observer).run(connect));
         Self { shared, line: tokio::sync::Mutex::default(), writes: AtomicU64::new(0) }
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.shared.open.load(Ordering::Acquire)
+        self.shared.health.is_open()
     }
 
     pub(crate) fn is_established(&self) -> bool {
-        lock(&self.shared.queue).established
+        self.health().status() != Status::Connecting
+    }
+
+    pub(crate) fn health(&self) -> &Arc<Health> {
+        &self.shared.health
+    }
+
+    /// Records the connection's credentials, and returns whether they differ from the earlier ones.
+    pub(crate) fn replace_login(&self, login: Option<&Credentials>) -> bool {
+        let earlier = std::mem::replace(&mut *lock(&self.shared.login), login.cloned());
+        earlier.as_ref() != login
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
@@ -210,6 +334,9 @@ impl Connection {
             queue.contended = true;
             return Some(envelope);
         } else {
+            if self.health().status() == Status::Idle {
+                self.shared.health.set_status(Status::Busy);
+            }
             Shared::update(queue, |queue| {
                 queue.bytes += envelope.payload.bytes.len();
                 queue.earliest =
@@ -234,7 +361,7 @@ impl Connection {
     }
 
     pub(crate) fn close(&self) {
-        self.shared.open.store(false, Ordering::Release);
+        self.shared.health.set_closed();
         Shared::update(lock(&self.shared.queue), |queue| {
             queue.closed.get_or_insert_with(|| ErrorKind::Lost("closed by the client".into()));
         });
@@ -245,6 +372,10 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+fn held_up() -> ErrorKind {
+    ErrorKind::Lost("an earlier request blocks it".into())
 }
 
 fn shutting_down() -> ErrorKind {

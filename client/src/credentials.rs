@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use crate::error::ErrorKind;
 
 /// A user and a password; see [`Builder::credentials`](crate::Builder::credentials).
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     pub(crate) username: Option<String>,
     pub(crate) password: String,
@@ -23,6 +23,13 @@ impl Credentials {
     /// The password of the default user.
     pub fn password(password: impl Into<String>) -> Self {
         Self { username: None, password: password.into() }
+    }
+
+    pub(crate) fn auth_command(&self) -> Vec<&str> {
+        match &self.username {
+            Some(user) => vec!["AUTH", user, &self.password],
+            None => vec!["AUTH", &self.password],
+        }
     }
 
     /// A user without a password must still be sent, or the connection would belong to the default user.
@@ -42,7 +49,7 @@ impl fmt::Debug for Credentials {
 /// Why a provider of credentials or certificates failed.
 pub type ProviderError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Called for each new connection.
+/// Called for each new connection, and regularly for credentials.
 pub(crate) type Provider<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, ErrorKind>> + Send + Sync>;
 
 pub(crate) fn provider<T, F: Future<Output = Result<T, ProviderError>> + Send + 'static>(

@@ -27,6 +27,15 @@ pub enum Effect {
 }
 
 /// A call that failed.
+///
+/// | Cause | [`Self::kind`] |
+/// | --- | --- |
+/// | The server refused the command; see [`Self::code`] | [`ErrorKind::Server`] |
+/// | No reply came by the deadline | [`ErrorKind::Deadline`] |
+/// | The last attempt could not reach a server, or lost it | [`ErrorKind::Connect`], [`ErrorKind::Lost`], [`ErrorKind::NoCluster`] |
+/// | The server refused the login or a setting | [`ErrorKind::Handshake`] |
+/// | The reply cannot be converted | [`ErrorKind::Unexpected`] |
+/// | An argument cannot be encoded | [`ErrorKind::Empty`] |
 #[derive(Debug, Clone, ThisError)]
 #[error("{}", Description(self))]
 pub struct Error {

@@ -78,11 +78,17 @@ pub struct HashReply(HashMap<Bytes, Frame>);
 
 impl HashReply {
     /// Reads the reply of `HGETALL`.
+    ///
+    /// # Errors
+    /// The reply is not a hash.
     pub fn new(reply: Frame) -> Result<Self, Error> {
         HashMap::from_reply(reply).map(Self)
     }
 
     /// Converts one field.
+    ///
+    /// # Errors
+    /// The field cannot be converted.
     pub fn take<T: FromReply>(&mut self, name: &str) -> Result<T, Error> {
         match self.0.remove(name.as_bytes()) {
             Some(value) => {
@@ -97,6 +103,7 @@ impl HashReply {
 
 impl Client {
     /// Writes a struct to the hash at `key`, atomically. Fields that the struct lacks and the expiry time stay.
+    #[doc = call_errors!()]
     pub fn hset_from(
         &self,
         key: impl ToArg,
@@ -116,6 +123,7 @@ impl Client {
     }
 
     /// The hash at `key` as a struct or a map, if it exists.
+    #[doc = call_errors!()]
     pub async fn hgetall_as<T: FromReply>(&self, key: impl ToArg) -> Result<Option<T>, Error> {
         let pairs: Vec<(Frame, Frame)> = self.run(cmd::hgetall(key).decode()).await?;
         (!pairs.is_empty()).then(|| T::from_reply(Frame::Map(pairs))).transpose()

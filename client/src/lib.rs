@@ -2,6 +2,15 @@
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+/// The `# Errors` section of a call that fails only as all calls do.
+macro_rules! call_errors {
+    () => {
+        "\n\n# Errors\nThe server refuses the call, no reply comes by the deadline, or the reply has another type. \
+         [`Error::effect`](crate::Error::effect) says whether it may have run."
+    };
+}
 
 mod args;
 mod atomicity;
@@ -29,6 +38,7 @@ mod near_cache;
 mod node;
 pub mod nodes;
 mod options;
+mod pool;
 mod reply;
 mod request;
 mod router;

@@ -32,6 +32,9 @@ impl Login {
     }
 
     /// A builder for that server. Reads the TLS files.
+    ///
+    /// # Errors
+    /// A TLS file cannot be used.
     pub fn builder(&self, address: &str) -> Result<Builder, tls::Error> {
         self.complete(Client::builder([address]))
     }

@@ -22,7 +22,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
 use crate::backoff::after;
-use crate::connection::{Connection, Environment, Observer, Payload, lock};
+use crate::connection::{Connection, Environment, Observer, Payload, Status, lock};
 use crate::node::{Node, Profile};
 use crate::options::NearCache;
 use crate::request::{Class, Request};
@@ -347,6 +347,9 @@ impl Client {
         }
         self.counters().cache_misses.add(1);
         let source = store.source(&node);
+        if source.connection.health().status() == Status::Blocked {
+            return None;
+        }
         let fetch = store.reserve(key, request, &source);
         // Each caller has its own deadline. If the one that reads gives up, the next one reads.
         let fetched = fetch.result.get_or_init(|| self.fetch(store, &source, key, &fetch));
@@ -361,8 +364,8 @@ impl Client {
         let (options, sent) = (self.cluster.options(), Instant::now());
         // Redis can announce an expiry long after it happened.
         let bytes = [&fetch.request[..], &Args::new("PTTL").arg(key).finish().ok()?].concat();
-        let mut exchange =
-            self.cluster.call(&source.connection, Payload::new(bytes.into(), 2), after(Duration::MAX)).await;
+        let payload = Payload { is_movable: true, ..Payload::new(bytes.into(), 2) };
+        let mut exchange = self.cluster.call(&source.connection, payload, after(Duration::MAX)).await;
         let left = match exchange.last {
             Ok(left) => left.as_integer(),
             Err(failure) if options.is_final(&failure.kind) && options.near_cache.is_some() => {

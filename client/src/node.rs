@@ -1,28 +1,32 @@
 //! One server and the connections to it, which are opened when they are first needed.
 //!
-//! Ordinary commands share one connection per [`Profile`]. Commands that block a connection or keep state on it lease
-//! one from a pool. Every connection gets its profile in the handshake, so a setting survives reconnection.
+//! Ordinary commands share a [`Pool`] per [`Profile`]. Commands that block a connection or keep state on it lease
+//! one of their own. Every connection gets its profile in the handshake, so a setting survives reconnection.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::backoff::{Backoff, after};
 pub(crate) use crate::connection::wire::Profile;
 use crate::connection::wire::Wire;
-use crate::connection::{Connection, Environment, Observer, lock};
+use crate::connection::{Caller, Connection, Environment, Observer, lock};
 use crate::error::ErrorKind;
 use crate::events::ConnectionEvent;
+use crate::pool::{Access, Assignment, Need, Pool};
 
 /// How many leased connections stay open for reuse.
 const IDLE_MAX: usize = 32;
 /// How long reads stay away from a replica that failed.
 const QUARANTINE: Duration = Duration::from_secs(1);
+/// How long a pool makes do with its connections after an attempt to connect has failed.
+const GROWTH_PAUSE: Duration = Duration::from_secs(1);
+/// How long calls wait for a connection that they could do without, besides the time that the last one took.
+const GROWTH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The failed attempts to connect since the last success.
 #[derive(Debug)]
@@ -38,6 +42,8 @@ struct Outage {
 struct Status {
     /// Whether the last handshake named the client's zone.
     in_zone: AtomicBool,
+    /// How long the last connection took to establish.
+    connect_time: Mutex<Duration>,
     /// By profile, because a server may refuse only one.
     outages: [Mutex<Option<Outage>>; Profile::COUNT],
 }
@@ -54,9 +60,7 @@ pub(crate) struct Node {
     address: Arc<str>,
     environment: Arc<Environment>,
     /// By profile.
-    shared: [ArcSwapOption<Connection>; Profile::COUNT],
-    /// Held while a shared connection is replaced.
-    opening: Mutex<()>,
+    pools: [Pool; Profile::COUNT],
     idle: Mutex<Vec<(Purpose, Arc<Connection>)>>,
     leases: Arc<Semaphore>,
     all: Mutex<Vec<Weak<Connection>>>,
@@ -73,8 +77,7 @@ impl Node {
         Arc::new(Self {
             address: Arc::clone(address),
             environment: Arc::clone(environment),
-            shared: Default::default(),
-            opening: Mutex::default(),
+            pools: Default::default(),
             idle: Mutex::default(),
             leases: Arc::new(Semaphore::new(environment.options.dedicated_connections)),
             all: Mutex::default(),
@@ -89,18 +92,31 @@ impl Node {
         &self.address
     }
 
-    /// The connection that all callers with this profile use.
+    /// The shared connection for a call.
+    pub(crate) fn assign(&self, profile: Profile, caller: Caller, access: Access) -> Assignment<'_> {
+        self.pools[profile as usize].assign(caller, access, &|need| self.open_shared(profile, need))
+    }
+
+    /// A shared connection for the client's own commands.
     pub(crate) fn shared(&self, profile: Profile) -> Arc<Connection> {
-        let place = &self.shared[profile as usize];
-        let current = || place.load_full().filter(|connection| connection.is_open());
-        current().unwrap_or_else(|| {
-            let _opening = lock(&self.opening);
-            current().unwrap_or_else(|| {
-                let connection = self.open(profile, None);
-                place.store(Some(Arc::clone(&connection)));
-                connection
-            })
-        })
+        self.pools[profile as usize].any(&|need| self.open_shared(profile, need))
+    }
+
+    pub(crate) fn is_connected(&self, profile: Profile) -> bool {
+        self.pools[profile as usize].has_established()
+    }
+
+    fn open_shared(&self, profile: Profile, need: Need) -> Option<Arc<Connection>> {
+        let retry_at = lock(&self.status.outages[profile as usize]).as_ref().map(|outage| outage.retry_at);
+        let has_just_failed = retry_at.is_some_and(|at| Instant::now() < at + GROWTH_PAUSE);
+        if has_just_failed && need != Need::First {
+            return None;
+        }
+        let mut limit = self.environment.options.connect_timeout;
+        if need == Need::Growth {
+            limit = limit.min(GROWTH_TIMEOUT + 4 * *lock(&self.status.connect_time));
+        }
+        Some(self.spawn(self.connect_within(profile, limit), None))
     }
 
     /// A connection for the caller alone, or none if too many are in use until the deadline.
@@ -126,6 +142,14 @@ impl Node {
         &self,
         profile: Profile,
     ) -> impl Future<Output = Result<Wire, ErrorKind>> + Send + use<> {
+        self.connect_within(profile, self.environment.options.connect_timeout)
+    }
+
+    fn connect_within(
+        &self,
+        profile: Profile,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Wire, ErrorKind>> + Send + use<> {
         let (address, environment) = (Arc::clone(&self.address), Arc::clone(&self.environment));
         let status = Arc::clone(&self.status);
         async move {
@@ -135,15 +159,20 @@ impl Node {
             {
                 return Err(outage.reason.clone());
             }
-            let mut wire = Wire::open(&address, &environment, profile).await.inspect_err(|reason| {
-                let mut outage = lock(outage);
-                let mut backoff = outage.take().map(|outage| outage.backoff).unwrap_or_default();
-                // A refusal is likely to last, and costs the server a handshake and a log entry.
-                let pause = if reason.is_final() { backoff.next() * 5 } else { backoff.next() / 2 };
-                *outage = Some(Outage { reason: reason.clone(), backoff, retry_at: after(pause) });
-                environment.events.send(ConnectionEvent::ConnectFailed(Arc::clone(&address), reason.clone()));
-            })?;
+            let began = Instant::now();
+            let mut wire =
+                Wire::open(&address, &environment, profile, limit).await.inspect_err(|reason| {
+                    let mut outage = lock(outage);
+                    let mut backoff = outage.take().map(|outage| outage.backoff).unwrap_or_default();
+                    // A refusal is likely to last, and costs the server a handshake and a log entry.
+                    let pause = if reason.is_final() { backoff.next() * 5 } else { backoff.next() / 2 };
+                    *outage = Some(Outage { reason: reason.clone(), backoff, retry_at: after(pause) });
+                    environment
+                        .events
+                        .send(ConnectionEvent::ConnectFailed(Arc::clone(&address), reason.clone()));
+                })?;
             *lock(outage) = None;
+            *lock(&status.connect_time) = began.elapsed();
             status.in_zone.store(wire.zone.is_some() && wire.zone == options.zone, Ordering::Relaxed);
             wire.connected = Some(environment.events.connected(&address));
             Ok(wire)
@@ -158,7 +187,15 @@ impl Node {
 
     /// Opens a new connection.
     pub(crate) fn open(&self, profile: Profile, observer: Option<Box<dyn Observer>>) -> Arc<Connection> {
-        let connection = Arc::new(Connection::spawn(&self.environment, self.connect(profile), observer));
+        self.spawn(self.connect(profile), observer)
+    }
+
+    fn spawn(
+        &self,
+        connect: impl Future<Output = Result<Wire, ErrorKind>> + Send + 'static,
+        observer: Option<Box<dyn Observer>>,
+    ) -> Arc<Connection> {
+        let connection = Arc::new(Connection::spawn(&self.environment, connect, observer));
         let mut all = lock(&self.all);
         all.retain(|connection| connection.strong_count() > 0);
         all.push(Arc::downgrade(&connection));

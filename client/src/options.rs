@@ -8,6 +8,9 @@ use nuthatch_tls::Connector;
 use crate::credentials::{Credentials, Provider};
 use crate::error::ErrorKind;
 
+/// Gives the address at which a node is reached, if that is not the one that it announces.
+pub(crate) type AddressMap = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
 /// What a client was built with.
 #[derive(Clone)]
 pub(crate) struct Options {
@@ -17,6 +20,7 @@ pub(crate) struct Options {
     /// Tried if `password`, which is this without its line end, is refused.
     pub(crate) untrimmed_password: Option<String>,
     pub(crate) credentials: Option<Provider<Credentials>>,
+    pub(crate) address_map: Option<AddressMap>,
     pub(crate) tls_provider: Option<Provider<Connector>>,
     /// The name of the primary, if the seeds are Sentinels.
     pub(crate) sentinel: Option<String>,
@@ -59,6 +63,7 @@ impl Options {
             password: None,
             untrimmed_password: None,
             credentials: None,
+            address_map: None,
             tls_provider: None,
             sentinel: None,
             sentinel_credentials: None,
@@ -82,13 +87,6 @@ impl Options {
             zone: None,
             #[cfg(feature = "near-cache")]
             near_cache: None,
-        }
-    }
-
-    pub(crate) async fn login(&self) -> Result<Option<Credentials>, ErrorKind> {
-        match &self.credentials {
-            Some(provide) => provide().await.map(Some),
-            None => Ok(Credentials::from_parts(self.username.clone(), self.password.clone())),
         }
     }
 

@@ -24,7 +24,10 @@ use crate::error::Error;
 /// }
 /// ```
 pub trait FromReply: Sized {
-    /// Converts the reply, or fails with [`Error::unexpected`] or [`Error::conversion`].
+    /// Converts the reply.
+    ///
+    /// # Errors
+    /// [`Error::unexpected`] or [`Error::conversion`], if the reply does not suit this type.
     fn from_reply(reply: Frame) -> Result<Self, Error>;
 
     /// Converts a reply to a list. Bytes override this.

@@ -21,6 +21,7 @@ use nuthatch_proto::slot::Slot;
 use crate::args::{Args, Words};
 use crate::atomicity::Atomicity;
 use crate::error::{Effect, Error, ErrorKind};
+use crate::pool::Access;
 
 pub(crate) const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
@@ -55,6 +56,7 @@ pub(crate) struct Request {
     pub(crate) publishes: bool,
     pub(crate) atomicity: Atomicity,
     pub(crate) class: Class,
+    pub(crate) access: Access,
     pub(crate) spec: Option<&'static CommandSpec>,
     /// The source of the script that an `EVALSHA` names.
     pub(crate) script: Option<Bytes>,
@@ -90,6 +92,7 @@ impl Request {
             publishes,
             replies: 1,
             slot: first_key(spec.filter(|_| !publishes), words).map(Slot::of_key),
+            access: spec.map_or(Access::UNKNOWN, Access::of),
             // A second `XREAD BLOCK ... $` would skip what arrived in between.
             repeatable: has(Flags::READONLY) && class == Class::Plain,
             writes: has(Flags::WRITE) || spec.is_none() || atomicity == Atomicity::Partial,
@@ -115,9 +118,14 @@ impl Request {
             writes: commands.iter().any(|command| command.writes),
             atomicity: Atomicity::AllOrNothing,
             class: Class::Plain,
+            access: Self::access_of(commands),
             spec: command_table::lookup(b"MULTI"),
             script: None,
         }
+    }
+
+    pub(crate) fn access_of<'a>(requests: impl IntoIterator<Item = &'a Self>) -> Access {
+        requests.into_iter().map(|request| request.access).reduce(Access::merge).unwrap_or(Access::UNKNOWN)
     }
 
     pub(crate) fn words(&self) -> Words<'_> {

@@ -21,6 +21,9 @@ use crate::backoff::Backoff;
 /// How many redirections one request follows.
 const REDIRECTIONS_MAX: u8 = 16;
 
+/// How often a read leaves a blocked connection before it takes the usual retry. Each time, the server gets it once more.
+const MOVES_MAX: u8 = 4;
+
 /// No node owns the slot.
 const NOBODY: u16 = u16::MAX;
 
@@ -228,6 +231,7 @@ pub(crate) enum Step {
 #[derive(Debug, Default)]
 pub(crate) struct Course {
     redirections: u8,
+    moves: u8,
     backoff: Backoff,
 }
 
@@ -250,6 +254,12 @@ impl Course {
     /// What to do after it came to no reply. `unsent` says that no server can have run it.
     pub(crate) fn after_failure(&mut self, unsent: bool, repeatable: bool) -> Step {
         if unsent || repeatable { self.again() } else { Step::Done }
+    }
+
+    /// Whether a read that waited behind a slow call goes to another connection of the same node.
+    pub(crate) fn may_move(&mut self) -> bool {
+        self.moves = self.moves.saturating_add(1);
+        self.moves <= MOVES_MAX
     }
 
     fn follow(&mut self, endpoint: String, moved: Option<Slot>) -> Step {

@@ -74,12 +74,14 @@ pub(crate) fn invocation<T: FromReply>(
 impl Client {
     /// Loads or replaces a function library on every primary, and returns its name. [`cmd::fcall`](crate::cmd::fcall) calls
     /// its functions.
+    #[doc = call_errors!()]
     pub async fn function_load(&self, code: impl ToArg) -> Result<String, Error> {
         let names = self.run_on_primaries(Command::new(Args::new("FUNCTION LOAD REPLACE").arg(code))).await?;
         names.into_iter().next().ok_or_else(|| Error::unexpected("a library's name"))
     }
 
     /// Deletes a function library from every primary; whether any had it.
+    #[doc = call_errors!()]
     pub async fn function_delete(&self, library: impl ToArg) -> Result<bool, Error> {
         let request = Request::from_args(Args::new("FUNCTION DELETE").arg(library))?;
         let is_missing =

@@ -30,7 +30,8 @@ pub struct Snapshot {
 impl Snapshot {
     pub(crate) async fn request(address: &Arc<str>, environment: &Environment) -> Result<Self, ErrorKind> {
         let stall_timeout = environment.options.stall_timeout;
-        let mut wire = Wire::open(address, environment, Profile::Default).await?;
+        let mut wire =
+            Wire::open(address, environment, Profile::Default, environment.options.connect_timeout).await?;
         let reply = timeout(stall_timeout, wire.ask(&["REPLCONF", "rdb-only", "1"])).await;
         if let Some(refusal) = reply.map_err(|_| stalled())??.as_error() {
             return Err(ErrorKind::Server(refusal.to_owned()));
@@ -47,6 +48,9 @@ impl Snapshot {
     }
 
     /// The next bytes of the file, or `None` at its end.
+    ///
+    /// # Errors
+    /// The connection ends or stalls before the end of the file.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
         let wanted = self.remaining.min(CHUNK_MAX);
         if wanted == 0 {

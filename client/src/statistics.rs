@@ -60,6 +60,6 @@ counters! {
     cache_misses,
     /// Keys that servers invalidated.
     cache_invalidations,
-    /// Loaders that `get_or_load` ran.
+    /// Calls of the loaders of `get_or_load` and its variants.
     loads,
 }

@@ -76,11 +76,17 @@ impl Subscription {
 
     /// Adds channels, patterns or shard channels: the kind that the subscription began with. Returns once they are active. If it
     /// fails or is cancelled, none is added.
+    ///
+    /// # Errors
+    /// A server refuses a channel, or does not confirm it by the deadline.
     pub async fn add(&mut self, channels: impl ArgList) -> Result<(), Error> {
         self.join(distinct(channels)?).await
     }
 
     /// Drops channels. Their events that are already on the way are still delivered.
+    ///
+    /// # Errors
+    /// A channel cannot be encoded.
     pub fn remove(&mut self, channels: impl ArgList) -> Result<(), Error> {
         let channels = distinct(channels)?;
         let removed = channels.into_iter().filter(|channel| self.channels.remove(channel)).collect();
@@ -198,16 +204,25 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// A server refuses a channel, or does not confirm it by the deadline.
     pub async fn subscribe(&self, channels: impl ArgList) -> Result<Subscription, Error> {
         self.start_subscription(Kind::Plain, distinct(channels)?).await
     }
 
     /// Subscribes to the channels that match glob patterns.
+    ///
+    /// # Errors
+    /// A server refuses a channel, or does not confirm it by the deadline.
     pub async fn psubscribe(&self, patterns: impl ArgList) -> Result<Subscription, Error> {
         self.start_subscription(Kind::Pattern, distinct(patterns)?).await
     }
 
     /// Subscribes to shard channels, each at the owner of its slot. They may be in different slots.
+    ///
+    /// # Errors
+    /// A server refuses a channel, or does not confirm it by the deadline.
     pub async fn ssubscribe(&self, channels: impl ArgList) -> Result<Subscription, Error> {
         self.start_subscription(Kind::Sharded, distinct(channels)?).await
     }

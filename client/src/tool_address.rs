@@ -20,6 +20,9 @@ impl RefUnwindSafe for ToolAddress {}
 
 impl ToolAddress {
     /// The error does not quote a URL, which may hold a password.
+    ///
+    /// # Errors
+    /// The text is neither an address nor a URL.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.contains("://") {
             let builder = Builder::from_url(text).map_err(|error| error.kind().to_string())?;

@@ -3,6 +3,7 @@
 //! A [`View`] is published as a whole and read without a lock. Two things replace it: a MOVED reply, at once and for one
 //! slot, and a [`refresh`], which asks the nodes or their [`sentinel`]s for the whole map.
 
+mod logins;
 mod refresh;
 mod sentinel;
 

@@ -37,7 +37,11 @@ impl Builder {
     /// unix:///path/to/socket[?db=N][&user=NAME][&password=SECRET]
     /// ```
     ///
+    /// The URLs of redis-rs work too. Their `protocol` has no effect, because the client uses RESP3 wherever it can.
     /// Reserved characters are percent-encoded. Without `cacert`, `rediss://` trusts the system's CA bundle.
+    ///
+    /// # Errors
+    /// The URL is invalid, or a file that it names cannot be used. The error never quotes the URL.
     pub fn from_url(url: &str) -> Result<Self, Error> {
         url::parse(url)
     }
@@ -58,7 +62,10 @@ impl Builder {
     /// Asks `provide` for the login of each new connection, in place of the user and password. It must answer within the
     /// [connect timeout](Self::connect_timeout), so it should cache what is slow to get.
     ///
-    /// Open connections stay logged in. After `WRONGPASS`, calls retry until their deadline, and subscriptions for ever.
+    /// The client also asks every second, and logs its open connections in again when the login has changed. It asks less
+    /// often, down to once a minute, if `provide` always takes over a millisecond or returns a new login each time.
+    ///
+    /// After `WRONGPASS`, calls retry until their deadline, and subscriptions for ever.
     ///
     /// ```
     /// use nuthatch_client::{Client, Credentials};
@@ -81,6 +88,20 @@ impl Builder {
         provide: impl Fn() -> F + Send + Sync + 'static,
     ) -> Self {
         self.options.tls_provider = Some(provider("TLS", provide));
+        self
+    }
+
+    /// Connects to `map(address)` in place of each `host:port` for which that is not `None`. Use it for a cluster or for
+    /// Sentinels behind NAT or a port forward. Errors, events and TLS still use the announced address.
+    ///
+    /// ```
+    /// let builder = nuthatch_client::Client::builder(["127.0.0.1:7000"]).map_addresses(|announced| {
+    ///     let number: u16 = announced.strip_prefix("cache-")?.split('.').next()?.parse().ok()?;
+    ///     Some(format!("127.0.0.1:{}", 7000 + number))
+    /// });
+    /// ```
+    pub fn map_addresses(mut self, map: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
+        self.options.address_map = Some(Arc::new(map));
         self
     }
 
@@ -162,7 +183,7 @@ impl Builder {
         self
     }
 
-    /// How many requests may wait for one node's connection before callers have to wait themselves; 1,024 otherwise,
+    /// How many requests may wait for one connection before callers have to wait themselves; 1,024 otherwise,
     /// and at least 1.
     pub fn queue(mut self, requests: usize) -> Self {
         self.options.queue = requests.max(1);
@@ -227,6 +248,9 @@ impl Builder {
     }
 
     /// Asks the seeds for the cluster's slots, one after another's failure, and gives the client once one answers.
+    ///
+    /// # Errors
+    /// The options are invalid, no seed answers, or the server refuses the login.
     pub async fn connect(self) -> Result<Client, Error> {
         let client = self.connect_lazy()?;
         client.cluster.connect().await?;
@@ -234,7 +258,10 @@ impl Builder {
     }
 
     /// Gives a client at once, which connects when it is first used. Until a seed answers, calls fail at their deadlines
-    /// without being sent. This needs no runtime, and fails only for invalid options.
+    /// without being sent. This needs no runtime.
+    ///
+    /// # Errors
+    /// There is no seed, or TLS needs a CA bundle that the system lacks.
     pub fn connect_lazy(mut self) -> Result<Client, Error> {
         if self.options.system_roots && self.options.tls.is_none() && self.options.tls_provider.is_none() {
             self.options.tls = Some(url::connector(None, None)?);

@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep};
 use super::Client;
 use crate::backoff::after;
 use crate::connection::wire::stalled;
-use crate::connection::{Exchange, Failure, Payload};
+use crate::connection::{Caller, Exchange, Failure, Payload};
 use crate::error::{Effect, Error, ErrorKind};
 use crate::node::{Node, Profile, Purpose};
 use crate::options::ReadFrom;
+use crate::pool::Access;
 use crate::request::{ASKING, Class, Request};
 use crate::router::{Course, Step, resolve};
 use crate::trace;
@@ -171,6 +172,10 @@ impl Client {
             target.node.demoted.store(true, Ordering::Relaxed);
             self.cluster.suspect();
         }
+        if outcome.as_ref().is_err_and(Failure::is_held_up) && course.may_move() {
+            self.counters().retries.add(1);
+            return Next::Attempt(Some(target.clone()), Duration::ZERO);
+        }
         let step = match &outcome {
             _ if self.cluster.options().direct => Step::Done,
             Ok(reply) if request.is_in_doubt(reply) => Step::Done,
@@ -220,7 +225,7 @@ impl Client {
                 Box::pin(self.block(target, payload, request.writes, timeout, deadline)).await
             }
             Class::Plain | Class::Wait | Class::Durability => {
-                self.exchange(target, payload, request.writes, deadline).await
+                self.exchange(target, payload, request.access, request.writes, deadline).await
             }
         };
         outcome_of(request, target, exchange)
@@ -230,7 +235,8 @@ impl Client {
     pub(super) async fn exchange(
         &self,
         target: &Target,
-        payload: Payload,
+        mut payload: Payload,
+        access: Access,
         writes: bool,
         deadline: Instant,
     ) -> Exchange {
@@ -238,15 +244,30 @@ impl Client {
         if writes && replicas > 0 {
             return Box::pin(self.exchange_confirmed(target, payload, deadline)).await;
         }
-        let connection = target.node.shared(profile);
-        let exchange = match self.freshness {
-            None => self.cluster.call(&connection, payload, deadline).await,
-            Some(_) => Box::pin(self.call_fresh(target, &connection, payload, writes, deadline)).await,
-        };
-        if writes && !exchange.last.as_ref().is_err_and(|failure| failure.unsent) {
-            self.state.writers.note(&target.node, &connection);
+        let caller = Caller::current();
+        let access = access.with_size(payload.bytes.len());
+        payload.caller = Some(caller);
+        payload.is_movable = access.only_reads() && !payload.outlasts_stall;
+        loop {
+            let assignment = target.node.assign(profile, caller, access);
+            let connection = &assignment.connection;
+            // The server may refuse another connection, and still serve those that it has.
+            let is_additional = !connection.is_established() && target.node.is_connected(profile);
+            let spare = is_additional.then(|| payload.clone());
+            let exchange = match self.freshness {
+                None => self.cluster.call(connection, payload, deadline).await,
+                Some(_) => Box::pin(self.call_fresh(target, connection, payload, writes, deadline)).await,
+            };
+            if writes && !exchange.last.as_ref().is_err_and(|failure| failure.unsent) {
+                self.state.writers.note(&target.node, connection);
+            }
+            let was_refused = !connection.is_open() && !connection.is_established();
+            assignment.finish(&exchange);
+            match spare {
+                Some(spare) if was_refused && Instant::now() < deadline => payload = spare,
+                Some(_) | None => return exchange,
+            }
         }
-        exchange
     }
 
     async fn exchange_confirmed(&self, target: &Target, payload: Payload, deadline: Instant) -> Exchange {

@@ -123,8 +123,10 @@ impl Client {
             .with_freshness(|freshness| freshness.given.get_or_insert_default().merge(&position.0))
     }
 
-    /// The position of all writes that this handle's reads reflect, for [`Self::after`]. Fails unless the handle
-    /// [reads its writes](Self::with_read_your_writes) and the servers tell their positions.
+    /// The position of all writes that this handle's reads reflect, for [`Self::after`].
+    ///
+    /// # Errors
+    /// The handle does not [read its writes](Self::with_read_your_writes), or a server has not told its position.
     pub fn position(&self) -> Result<Position, Error> {
         let freshness = self.freshness.as_ref().filter(|freshness| freshness.written.is_some());
         let freshness =

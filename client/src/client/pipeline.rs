@@ -86,6 +86,7 @@ impl Client {
     ///
     /// The order is that of a [`Pipeline`]. The first error fails the call, with [`Effect::Unknown`](crate::Effect::Unknown)
     /// if any write may have run; [`Command::fallible`](crate::Command::fallible) keeps an error to its command.
+    #[doc = call_errors!()]
     pub async fn batch<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
         let requests = Requests::of(&batch);
         let results = self.execute_all(&requests).await;
@@ -193,8 +194,9 @@ impl Client {
         let writes = group.iter().any(|(_, one)| one.request.writes);
         let outlasts_stall = group.iter().any(|(target, _)| target.outlasts_stall);
         let payload = Payload { outlasts_stall, ..Payload::new(bytes.into(), replies) };
+        let access = Request::access_of(group.iter().map(|(_, one)| one.request));
         let Exchange { earlier, last, unconfirmed } =
-            self.exchange(&group[0].0, payload, writes, deadline).await;
+            self.exchange(&group[0].0, payload, access, writes, deadline).await;
         let mut earlier = earlier.into_iter();
         let outcome = |(target, one): &(Target, Pending<'_>)| {
             let reply = earlier.nth(usize::from(target.asking)).map_or_else(|| last.clone(), Ok);

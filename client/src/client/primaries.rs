@@ -20,6 +20,7 @@ impl Client {
     ///
     /// If slots change owners meanwhile, a read or an [idempotent](Command::idempotent) command runs again everywhere, and any
     /// other command only on the new primaries.
+    #[doc = call_errors!()]
     pub async fn run_on_primaries<T>(&self, command: Command<T>) -> Result<Vec<T>, Error> {
         let replies = self.on_primaries(&command.request?).await?;
         replies.into_iter().map(|reply| reply.and_then(command.parse)).collect()

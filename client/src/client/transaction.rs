@@ -45,6 +45,7 @@ impl Client {
     ///
     /// There is no rollback: if a command fails while it runs, the others still take effect, and the error has
     /// [`Effect::Unknown`].
+    #[doc = call_errors!()]
     pub async fn atomic<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
         self.discovered().await?;
         let (transaction, commands) = self.prepare(&batch, None)?;
@@ -71,6 +72,9 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// `prepare` fails, the keys keep changing until the deadline, or the transaction fails as in [`Self::atomic`].
     pub async fn transaction<B: Batch, F: Future<Output = Result<B, Error>>>(
         &self,
         keys: impl ArgList,
@@ -80,6 +84,9 @@ impl Client {
     }
 
     /// Like [`Self::transaction`], for a closure with an error type of its own. Such an error ends the transaction.
+    ///
+    /// # Errors
+    /// As for [`Self::transaction`].
     pub async fn try_transaction<B: Batch, E: From<Error>, F: Future<Output = Result<B, E>>>(
         &self,
         keys: impl ArgList,
@@ -111,6 +118,7 @@ impl Client {
     }
 
     /// Watches keys for one attempt of an optimistic transaction. [`Self::transaction`] adds the retries.
+    #[doc = call_errors!()]
     pub async fn watch(&self, keys: impl ArgList) -> Result<Watch, Error> {
         self.start_watch(&Request::unchecked(Args::new("WATCH").args(keys))?, self.deadline()).await
     }
@@ -173,6 +181,7 @@ impl Client {
 
 impl Watch {
     /// Runs a command on the watch's connection, usually to read a watched key.
+    #[doc = call_errors!()]
     pub async fn run<T>(&self, command: Command<T>) -> Result<T, Error> {
         let Inner { client, slot, finished, .. } = &*self.0;
         let request = command.request?.inline_script();
@@ -187,6 +196,9 @@ impl Watch {
 
     /// Runs the commands atomically. Returns `None`, and runs nothing, if a watched key has changed or the watch was lost
     /// to a failover, a migration or a broken connection.
+    ///
+    /// # Errors
+    /// The watch has been executed before, or the transaction fails as in [`Client::atomic`].
     pub async fn exec<B: Batch>(self, batch: B) -> Result<Option<B::Output>, Error> {
         let Inner { client, slot, lease, interrupted, finished, .. } = &*self.0;
         let (transaction, commands) = client.prepare(&batch, *slot)?;

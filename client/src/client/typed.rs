@@ -45,6 +45,7 @@ macro_rules! methods {
     ($(fn $name:ident($($parameter:ident: $type:ty),*) -> $reply:ty $(= $command:expr)? $(=> $list:expr)?;)*) => {
         impl TypedClient {$(
             #[doc = concat!("See [`Client::", stringify!($name), "`].")]
+            #[doc = call_errors!()]
             pub fn $name(&self, $($parameter: $type),*) -> impl Future<Output = Result<$reply, Error>> + Send {
                 $(self.0.run($command))?
                 $(let list = $list; async move { self.0.$name(&list?).await })?
@@ -53,6 +54,7 @@ macro_rules! methods {
 
         impl BlockingClient {$(
             #[doc = concat!("See [`Client::", stringify!($name), "`].")]
+            #[doc = call_errors!()]
             pub fn $name(&self, $($parameter: $type),*) -> Result<$reply, Error> {
                 self.block_on(self.client().$name($($parameter),*))
             }

@@ -21,16 +21,25 @@ fn database(text: &str) -> Result<usize, Error> {
 }
 
 pub(super) fn parse(url: &str) -> Result<Builder, Error> {
-    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let (scheme, rest) = url.split_once(':').unwrap_or_default();
+    // A socket's URL may leave out the empty host, as in `unix:/run/nuthatch.sock`.
+    let (scheme, rest) = match rest.strip_prefix("//") {
+        Some(rest) => (scheme, rest),
+        None if rest.starts_with('/') => (scheme, rest),
+        None => ("", rest),
+    };
     let scheme = scheme.to_ascii_lowercase();
     let sentinel = scheme.strip_suffix("+sentinel").or(scheme.strip_suffix("-sentinel"));
     let (is_sentinel, port) = if sentinel.is_some() { (true, 26379) } else { (false, 6379) };
     let (is_unix, is_tls) = match sentinel.unwrap_or(&scheme) {
         "redis" | "valkey" => (false, false),
         "rediss" | "valkeys" => (false, true),
-        "unix" | "redis+unix" if !is_sentinel => (true, false),
+        "unix" | "redis+unix" | "valkey+unix" if !is_sentinel => (true, false),
         _ => return Err(invalid("it must start with redis://, rediss://, redis+sentinel:// or unix://")),
     };
+    if rest.ends_with("#insecure") {
+        return Err(invalid("#insecure is not supported; name the server's CA with cacert=FILE"));
+    }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, mut path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -55,8 +64,9 @@ pub(super) fn parse(url: &str) -> Result<Builder, Error> {
         options.sentinel = Some(decode(name)?);
         path = &path[1 + name.len()..];
     }
-    if !is_unix && path.len() > 1 {
-        options.database = Some(database(&path[1..])?);
+    let number = path.trim_matches('/');
+    if !is_unix && !number.is_empty() {
+        options.database = Some(database(number)?);
     }
     let (mut ca, mut certificate, mut key) = (None, None, None);
     let (mut sentinel_user, mut sentinel_password) = (None, None);
@@ -69,12 +79,14 @@ pub(super) fn parse(url: &str) -> Result<Builder, Error> {
             "sentinel_user" if is_sentinel => sentinel_user = Some(value),
             "sentinel_password" if is_sentinel => sentinel_password = Some(value),
             "password" | "pass" => options.password = Some(value),
+            "protocol" if matches!(value.as_str(), "2" | "3" | "resp2" | "resp3") => {}
+            "protocol" => return Err(invalid("the protocol is neither resp2 nor resp3")),
             "cacert" if is_tls => ca = Some(value),
             "cert" if is_tls => certificate = Some(value),
             "key" if is_tls => key = Some(value),
             _ => {
                 return Err(invalid(
-                    "the parameters are db, user and password; cacert, cert and key with rediss://; \
+                    "the parameters are db, user, password and protocol; cacert, cert and key with rediss://; \
                      and sentinel_user and sentinel_password with redis+sentinel://",
                 ));
             }
@@ -150,6 +162,8 @@ mod tests {
             ("unix:///run/a%20b.sock?db=2&user=ada&password=x", "/run/a b.sock ada:x 2 false"),
             ("rediss+sentinel://:x@a,b:1/main/2?sentinel_password=y", "a:26379,b:1 :x 2 true"),
             ("redis+unix://:x@/run/s", "/run/s :x 0 false"),
+            ("redis://cache/2/?protocol=resp3", "cache:6379 : 2 false"),
+            ("valkey+unix:/run/s?db=1&pass=x&protocol=2", "/run/s :x 1 false"),
         ] {
             assert_eq!(summary(url), expected);
         }
@@ -168,6 +182,8 @@ mod tests {
             ("rediss://cache?cert=a", "together"),
             ("rediss://cache?cacert=/no/such/file", "/no/such/file"),
             ("redis+sentinel://a?sentinel_password=secret", "name is missing"),
+            ("redis://cache?protocol=4", "neither resp2"),
+            ("rediss://cache/#insecure", "cacert"),
             ("unix://run/s", "absolute path"),
         ] {
             let error = parse(url).unwrap_err().to_string();

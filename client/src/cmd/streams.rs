@@ -54,6 +54,9 @@ pub struct StreamEntry {
 
 impl StreamEntry {
     /// The value of a field, converted to `T`.
+    ///
+    /// # Errors
+    /// The value cannot be converted.
     pub fn get<T: FromReply>(&self, field: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         let found = self.fields.iter().find(|(name, _)| name == field.as_ref());
         found.map(|(_, value)| T::from_reply(Frame::Bulk(value.clone()))).transpose()

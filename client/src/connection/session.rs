@@ -4,7 +4,7 @@
 //! written. When the connection ends, a request counts as not sent if it is still queued, or if it is a single command
 //! whose last byte was not written.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::future::poll_fn;
 use std::mem::take;
 use std::pin::{Pin, pin};
@@ -20,7 +20,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::wire::{BUFFER_KEPT, Wire, ended, lost, stalled};
-use super::{Envelope, Exchange, Failure, Observer, Queue, Shared, lock, shutting_down};
+use super::{
+    Caller, Envelope, Exchange, Failure, Observer, Queue, Shared, Status, held_up, lock, shutting_down,
+};
 use crate::error::ErrorKind;
 
 /// No more requests are taken while so many bytes wait to be written.
@@ -42,6 +44,8 @@ struct Waiter {
     blocks: bool,
     refreshes: bool,
     outlasts_stall: bool,
+    is_movable: bool,
+    caller: Option<Caller>,
     deadline: Instant,
 }
 
@@ -69,14 +73,18 @@ pub(super) struct Session {
     /// TLS may still hold written bytes.
     unflushed: bool,
     waiting: VecDeque<Waiter>,
-    /// Callers answered since the last write.
-    answered: usize,
+    /// The client's bursts of replies, when it last waited for their callers.
+    bursts_seen: u64,
+    has_yielded: bool,
     timer: Pin<Box<Sleep>>,
     /// When the timer fires; it rests while nothing is pending.
     alarm: Option<Instant>,
     /// Whether the server has shown signs of life since the last tick.
     progress: bool,
     silent_since: Instant,
+    /// The first tick at which the oldest request was waiting for its reply.
+    oldest_since: Option<Instant>,
+    round_trip: Duration,
     retired_at: Option<Instant>,
 }
 
@@ -91,11 +99,14 @@ impl Session {
             written: 0,
             unflushed: false,
             waiting: VecDeque::new(),
-            answered: 0,
+            bursts_seen: 0,
+            has_yielded: false,
             timer: Box::pin(sleep(Duration::ZERO)),
             alarm: None,
             progress: false,
             silent_since: Instant::now(),
+            oldest_since: None,
+            round_trip: Duration::ZERO,
             retired_at: None,
         }
     }
@@ -110,7 +121,9 @@ impl Session {
         self.reason = match opened.await {
             Ok(mut wire) => {
                 (self.connected, self.progress, self.retired_at) = (true, true, None);
-                lock(&self.shared.queue).established = true;
+                self.round_trip = wire.round_trip;
+                *lock(&self.shared.login) = wire.login.take();
+                self.shared.health.set_status(Status::Busy);
                 self.shared.environment.counters.connections_opened.add(1);
                 let reason =
                     poll_fn(|cx| self.poll(&mut wire, cx).err().map_or(Poll::Pending, Poll::Ready)).await;
@@ -123,22 +136,27 @@ impl Session {
 
     /// Does all that can be done without waiting.
     fn poll(&mut self, wire: &mut Wire, cx: &mut Context<'_>) -> Result<(), ErrorKind> {
-        let answered_before = take(&mut self.answered);
+        let waiting_before = self.waiting.len();
         while let Poll::Ready(frame) = wire.poll_frame(cx) {
             self.deliver(frame?)?;
         }
         if take(&mut wire.received) {
             (self.progress, self.retired_at) = (true, None);
         }
-        // Callers that were just answered tend to send again. Tokio would run this task right after the first of them;
-        // going to the back of the run queue once lets one write carry all their requests.
-        if answered_before > 1
-            && self.answered == 0
-            && lock(&self.shared.queue).envelopes.len() < answered_before
-        {
+        // Callers that were just answered tend to send again, on any connection. Tokio would run this task right after the
+        // first of them; going to the back of the run queue once lets one write carry all their requests.
+        let bursts = &self.shared.environment.bursts;
+        if waiting_before - self.waiting.len() > 1 {
+            bursts.fetch_add(1, Ordering::Relaxed);
+        }
+        let bursts = bursts.load(Ordering::Relaxed);
+        if bursts != self.bursts_seen && !self.has_yielded && !lock(&self.shared.queue).envelopes.is_empty() {
+            self.bursts_seen = bursts;
+            self.has_yielded = true;
             cx.waker().wake_by_ref();
             return Ok(());
         }
+        self.has_yielded = false;
         loop {
             let more = self.poll_queue(cx)?;
             self.poll_write(wire, cx)?;
@@ -158,9 +176,11 @@ impl Session {
         if first.missing > 0 {
             first.earlier.push(frame);
         } else {
+            if self.oldest_since.take().is_some() {
+                self.shared.health.set_status(Status::Busy);
+            }
             first.finish(Ok(frame));
             self.waiting.pop_front();
-            self.answered += 1;
         }
         Ok(())
     }
@@ -191,6 +211,8 @@ impl Session {
                 blocks: payload.blocks,
                 refreshes: payload.refreshes,
                 outlasts_stall: payload.outlasts_stall,
+                is_movable: payload.is_movable,
+                caller: payload.caller,
                 deadline,
             });
             commands += payload.replies;
@@ -200,6 +222,9 @@ impl Session {
         }
         let (earliest, retired) = (queue.earliest.take(), take(&mut queue.retired));
         let more = !queue.envelopes.is_empty();
+        if self.connected && !more && self.waiting.is_empty() {
+            self.shared.health.set_status(Status::Idle);
+        }
         drop(queue);
         if commands > 0 {
             self.shared.environment.counters.commands.add(commands);
@@ -267,6 +292,13 @@ impl Session {
         if earliest.is_none() && self.waiting.is_empty() {
             return Ok(None);
         }
+        if !self.waiting.is_empty() {
+            let waited = now - *self.oldest_since.get_or_insert(now);
+            if waited >= TICK / 2 + 2 * self.round_trip {
+                self.shared.health.set_status(Status::Blocked);
+                self.move_reads();
+            }
+        }
         let blocked = self.waiting.front().is_some_and(|first| first.blocks);
         if take(&mut self.progress) || blocked {
             self.silent_since = now;
@@ -274,7 +306,7 @@ impl Session {
         let (environment, silence) = (&self.shared.environment, now - self.silent_since);
         if self.connected && silence >= environment.options.stall_timeout {
             // The server may only be slow. New calls get another connection, and this one stays for those that wait.
-            self.shared.open.store(false, Ordering::Release);
+            self.shared.health.set_closed();
             if !self.waiting.iter().any(|waiter| waiter.outlasts_stall && waiter.is_awaited()) {
                 return Err(stalled());
             }
@@ -295,6 +327,30 @@ impl Session {
             .into_iter()
             .flatten()
             .min())
+    }
+
+    /// Fails the reads that wait behind the oldest request, except those whose callers need their order.
+    fn move_reads(&mut self) {
+        let mut queue = lock(&self.shared.queue);
+        let sent = self.waiting.iter().map(|waiter| (waiter.is_movable, waiter.caller));
+        let queued =
+            queue.envelopes.iter().map(|envelope| (envelope.payload.is_movable, envelope.payload.caller));
+        let ordered: HashSet<Caller> =
+            sent.chain(queued).filter_map(|(is_movable, caller)| caller.filter(|_| !is_movable)).collect();
+        let is_free = |caller: Option<Caller>| caller.is_none_or(|caller| !ordered.contains(&caller));
+        for waiter in self.waiting.iter_mut().skip(1) {
+            if waiter.is_movable && is_free(waiter.caller) {
+                waiter.finish(Err(Failure { kind: held_up(), unsent: false }));
+            }
+        }
+        for envelope in take(&mut queue.envelopes) {
+            if envelope.payload.is_movable && is_free(envelope.payload.caller) {
+                queue.bytes -= envelope.payload.bytes.len();
+                envelope.refuse(held_up());
+            } else {
+                queue.envelopes.push_back(envelope);
+            }
+        }
     }
 
     fn has_callers(&self) -> bool {
@@ -329,7 +385,7 @@ impl Session {
 /// Also runs when the runtime drops the task.
 impl Drop for Session {
     fn drop(&mut self) {
-        self.shared.open.store(false, Ordering::Release);
+        self.shared.health.set_closed();
         let mut queue = lock(&self.shared.queue);
         (queue.closed, queue.bytes) = (Some(self.reason.clone()), 0);
         let envelopes = take(&mut queue.envelopes);

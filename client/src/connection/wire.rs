@@ -10,17 +10,13 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use nuthatch_proto::resp::{Frame, FrameDecoder, encode_request};
-use nuthatch_tls::{Connector, Stream};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::Environment;
+use super::{Environment, dial};
 use crate::credentials::Credentials;
 use crate::error::ErrorKind;
 use crate::events::Connected;
-use crate::options::Options;
 use crate::router::field;
 
 const READ_SIZE: usize = 16 * 1024;
@@ -54,7 +50,13 @@ impl Profile {
 pub(crate) struct Wire {
     pub(crate) socket: Socket,
     /// Whether the server speaks RESP3, and so can push.
-    resp3: bool,
+    pub(crate) resp3: bool,
+    /// The credentials that the server accepted last.
+    pub(crate) login: Option<Credentials>,
+    /// How long the server took to answer `HELLO`.
+    pub(super) round_trip: Duration,
+    /// How many of the next replies nobody waits for.
+    ignored: usize,
     /// The availability zone that the server announced.
     pub(crate) zone: Option<String>,
     /// Whether the server is a member of a cluster with `cluster-layout single`.
@@ -72,6 +74,9 @@ impl Wire {
         Self {
             socket,
             resp3: false,
+            login: None,
+            round_trip: Duration::ZERO,
+            ignored: 0,
             zone: None,
             single_layout: false,
             connected: None,
@@ -81,11 +86,12 @@ impl Wire {
         }
     }
 
-    /// Connects and runs the handshake, all within the connect timeout.
+    /// Connects and runs the handshake, all within `limit`.
     pub(crate) async fn open(
         address: &str,
         environment: &Environment,
         profile: Profile,
+        limit: Duration,
     ) -> Result<Self, ErrorKind> {
         let options = &environment.options;
         let open = async {
@@ -93,23 +99,25 @@ impl Wire {
                 Some(provide) => Some(provide().await?),
                 None => options.tls.clone(),
             };
-            let socket = connect(address, tls.as_ref(), options.keepalive).await;
+            let socket = dial::connect(address, tls.as_ref(), options).await;
             let mut wire = Self::new(socket.map_err(|error| ErrorKind::Connect(error.to_string()))?);
             wire.handshake(environment, profile).await?;
             Ok(wire)
         };
-        timeout(options.connect_timeout, open).await.map_err(|_| ErrorKind::Connect("timed out".into()))?
+        timeout(limit, open).await.map_err(|_| ErrorKind::Connect("timed out".into()))?
     }
 
     async fn handshake(&mut self, environment: &Environment, profile: Profile) -> Result<(), ErrorKind> {
         let options = &environment.options;
         if profile == Profile::Sentinel {
             return match self.hello(options.sentinel_credentials.clone()).await {
-                Err(ErrorKind::Handshake(text)) if text.starts_with("NOAUTH") => self.log_in(options).await,
+                Err(ErrorKind::Handshake(text)) if text.starts_with("NOAUTH") => {
+                    self.log_in(environment).await
+                }
                 result => result,
             };
         }
-        self.log_in(options).await?;
+        self.log_in(environment).await?;
         if self.single_layout && !environment.hides_cluster.load(Ordering::Relaxed) {
             // If the user may not say this, the client treats the node as a standalone server.
             self.ask(&["CLIENT", "CAPA", "cluster"]).await?;
@@ -141,9 +149,10 @@ impl Wire {
         }
     }
 
-    async fn log_in(&mut self, options: &Options) -> Result<(), ErrorKind> {
+    async fn log_in(&mut self, environment: &Environment) -> Result<(), ErrorKind> {
+        let options = &environment.options;
         let untrimmed = options.untrimmed_password.clone().filter(|_| options.credentials.is_none());
-        match self.hello(options.login().await?).await {
+        match self.hello(environment.login().await?).await {
             Err(ErrorKind::Handshake(text)) if text.starts_with("WRONGPASS") && untrimmed.is_some() => {
                 self.hello(Credentials::from_parts(options.username.clone(), untrimmed)).await
             }
@@ -153,26 +162,40 @@ impl Wire {
 
     /// Agrees on RESP3 and authenticates; falls back to RESP2 with a server that does not know `HELLO 3`.
     async fn hello(&mut self, login: Option<Credentials>) -> Result<(), ErrorKind> {
-        let login = login.as_ref().map(|login| (login.username.as_deref(), login.password.as_str()));
-        let hello: &[&str] = match login {
-            Some((user, password)) => &["HELLO", "3", "AUTH", user.unwrap_or("default"), password],
+        let hello: &[&str] = match &login {
+            Some(login) => {
+                &["HELLO", "3", "AUTH", login.username.as_deref().unwrap_or("default"), &login.password]
+            }
             None => &["HELLO", "3"],
         };
+        let sent = Instant::now();
         let reply = self.ask(hello).await?;
+        self.round_trip = sent.elapsed();
+        self.login.clone_from(&login);
         let Some(refusal) = reply.as_error() else {
             self.resp3 = true;
             self.single_layout = field(&reply, "cluster_layout") == Some("single");
             self.zone = field(&reply, "availability_zone").map(str::to_owned);
-            return Ok(());
+            return if has_setinfo(&reply) { self.name_library().await } else { Ok(()) };
         };
         if !knows_no_resp3(refusal) {
             return Err(ErrorKind::Handshake(refusal.to_owned()));
         }
         match login {
             None => Ok(()),
-            Some((None, password)) => self.require(&["AUTH", password]).await,
-            Some((Some(user), password)) => self.require(&["AUTH", user, password]).await,
+            Some(login) => self.require(&login.auth_command()).await,
         }
+    }
+
+    /// Adds no round trip, and works on if the user lacks the permission.
+    async fn name_library(&mut self) -> Result<(), ErrorKind> {
+        for (attribute, value) in
+            [("LIB-NAME", env!("CARGO_PKG_NAME")), ("LIB-VER", env!("CARGO_PKG_VERSION"))]
+        {
+            self.send(&["CLIENT", "SETINFO", attribute, value]).await?;
+            self.ignored += 1;
+        }
+        Ok(())
     }
 
     async fn require(&mut self, command: &[&str]) -> Result<(), ErrorKind> {
@@ -209,7 +232,11 @@ impl Wire {
                 let (read, frame) = self.decoder.decode(&self.input)?;
                 self.input.advance(read);
                 if let Some(frame) = frame {
-                    return Poll::Ready(Ok(frame));
+                    if self.ignored == 0 || matches!(frame, Frame::Push(_)) {
+                        return Poll::Ready(Ok(frame));
+                    }
+                    self.ignored -= 1;
+                    continue;
                 }
             }
             if self.input.is_empty() && self.input.try_reclaim(BUFFER_KEPT) {
@@ -220,27 +247,6 @@ impl Wire {
             self.received = true;
         }
     }
-}
-
-/// An address is `host:port`, or the absolute path of a Unix socket.
-async fn connect(address: &str, tls: Option<&Connector>, idle: Duration) -> io::Result<Socket> {
-    #[cfg(unix)]
-    if address.starts_with('/') {
-        if tls.is_some() {
-            return Err(io::Error::other("TLS is not supported on a Unix socket"));
-        }
-        return Ok(Box::new(tokio::net::UnixStream::connect(address).await?));
-    }
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "6379"));
-    let port = port.parse().map_err(|_| io::Error::other(format!("invalid port {port}")))?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let socket = TcpStream::connect((host, port)).await?;
-    let keepalive = TcpKeepalive::new().with_time(idle);
-    #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd", windows))]
-    let keepalive = keepalive.with_interval((idle / 3).max(Duration::from_secs(1))).with_retries(3);
-    // Some sandboxes lack these options, and the connection works without them.
-    let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive);
-    Ok(Box::new(Stream::start(socket, host, tls).await?))
 }
 
 pub(crate) fn stalled() -> ErrorKind {
@@ -258,6 +264,12 @@ pub(crate) fn ended(moved: io::Result<usize>) -> Result<usize, ErrorKind> {
         Ok(moved) => Ok(moved),
         Err(error) => Err(lost(&error)),
     }
+}
+
+/// Whether the reply to `HELLO` is that of version 7.2 or later. An older server would count `CLIENT SETINFO` as an error.
+fn has_setinfo(hello: &Frame) -> bool {
+    let numbers = field(hello, "version").unwrap_or_default().split('.');
+    numbers.map(|number| number.parse().unwrap_or(0)).ge([7_u32, 2])
 }
 
 /// Whether the refusal of `HELLO 3` means that only RESP2 is spoken, not that the client is unwelcome.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use super::{Kind, Message, Topic};
 use crate::connection::wire::{Wire, stalled};
+use crate::credentials::Credentials;
 use crate::error::ErrorKind;
 use crate::node::{Node, Profile};
 use crate::topology::Cluster;
@@ -23,6 +24,7 @@ pub(super) enum Request {
     Subscribe(Topic, u64),
     Unsubscribe(Topic),
     Ping,
+    LogIn(Credentials),
 }
 
 impl Request {
@@ -32,6 +34,7 @@ impl Request {
             Self::Subscribe(topic, _) => (["subscribe", "psubscribe", "ssubscribe"], topic),
             Self::Unsubscribe(topic) => (["unsubscribe", "punsubscribe", "sunsubscribe"], topic),
             Self::Ping => return vec![b"ping"],
+            Self::LogIn(login) => return login.auth_command().into_iter().map(str::as_bytes).collect(),
         };
         vec![names[*kind as usize].as_bytes(), channel]
     }
@@ -71,6 +74,14 @@ impl Listener {
         let _ = self.reports.send((self.id, report)).await;
     }
 
+    /// In RESP2, a subscriber cannot log in again.
+    fn heartbeat(&self, wire: &Wire) -> Request {
+        match self.cluster.environment.latest_login() {
+            Some(login) if wire.resp3 && wire.login.as_ref() != Some(&login) => Request::LogIn(login),
+            Some(_) | None => Request::Ping,
+        }
+    }
+
     async fn listen(&mut self, wire: &mut Wire) -> Result<Infallible, ErrorKind> {
         let stall_timeout = self.cluster.options().stall_timeout;
         let (mut sent, mut heard) = (VecDeque::new(), Instant::now());
@@ -79,7 +90,15 @@ impl Listener {
         loop {
             let request = tokio::select! {
                 frame = wire.frame() => {
-                    if let Some(report) = interpret(frame?, &mut sent)? {
+                    let frame = frame?;
+                    if let Some(Request::LogIn(login)) = sent.front()
+                        && !matches!(frame, Frame::Push(_))
+                    {
+                        if frame.as_error().is_none() {
+                            wire.login = Some(login.clone());
+                        }
+                        sent.pop_front();
+                    } else if let Some(report) = interpret(frame, &mut sent)? {
                         self.report(report).await;
                     }
                     heard = Instant::now();
@@ -88,7 +107,7 @@ impl Listener {
                 Some(request) = self.requests.recv() => request,
                 _ = ticks.tick() => {
                     if sent.is_empty() {
-                        Request::Ping
+                        self.heartbeat(wire)
                     } else if heard.elapsed() < stall_timeout.saturating_add(HEARTBEAT) {
                         self.cluster.suspect();
                         continue;
@@ -127,7 +146,7 @@ fn interpret(frame: Frame, sent: &mut VecDeque<Request>) -> Result<Option<Report
         }
         _ if sent.front().is_some_and(is_answered) => match sent.pop_front() {
             Some(Request::Subscribe(topic, number)) => Some(Report::Answered(topic, number, frame)),
-            Some(Request::Unsubscribe(_) | Request::Ping) | None => None,
+            Some(Request::Unsubscribe(_) | Request::Ping | Request::LogIn(_)) | None => None,
         },
         ("sunsubscribe", [_, Frame::Bulk(channel), ..]) => {
             Some(Report::Moved((Kind::Sharded, channel.clone())))

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Cluster;
+use super::logins::renew_logins;
 use crate::backoff::{Backoff, after, random};
 use crate::connection::{Environment, Payload, lock};
 use crate::error::{Effect, Error, ErrorKind};
@@ -332,12 +333,19 @@ fn unreachable_cluster(reason: ErrorKind) -> ErrorKind {
     ErrorKind::NoCluster(reason.to_string())
 }
 
-/// The task that refreshes the view until the last client is gone.
+/// The task that refreshes the view and the logins until the last client is gone.
 struct Refresher(Weak<Cluster>);
 
 impl Refresher {
     async fn run(self, environment: Arc<Environment>) {
-        let Environment { options, hint, routine, .. } = &*environment;
+        tokio::select! {
+            () = self.refresh_view(&environment) => {}
+            never = renew_logins(&self.0, &environment) => match never {},
+        }
+    }
+
+    async fn refresh_view(&self, environment: &Environment) {
+        let Environment { options, hint, routine, .. } = environment;
         let interval =
             options.refresh_interval.min(options.sentinel.as_ref().map_or(Duration::MAX, |_| RECENT));
         while self.0.strong_count() > 0 {

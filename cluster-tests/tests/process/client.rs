@@ -47,6 +47,7 @@ pub(crate) mod deployment;
 mod durability;
 mod endpoints;
 mod freshness;
+mod isolation;
 mod loading;
 mod logins;
 mod pubsub;

@@ -1,17 +1,17 @@
 //! Users, refused handshakes, and secrets that change.
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use nuthatch_client::tls::{Connector, Identity, Pem, Roots};
-use nuthatch_client::{Client, ConnectionEvent, Credentials, ErrorKind};
+use nuthatch_client::{Client, ConnectionEvent, Credentials, ErrorKind, cmd};
 use nuthatch_harness::{Server, free_port};
 use nuthatch_tls::authority::{Authority, server_options};
 use tokio::sync::watch;
 
 use super::deployment::patient;
 use super::streams::expect;
-use super::{Deployment, Outcome, SERVER};
+use super::{Deployment, Outcome, SERVER, eventually};
 
-against!(standalone: a_user_needs_no_password_and_no_cluster_commands, a_password_is_rotated, a_full_server_is_retried);
+against!(standalone: a_user_needs_no_password_and_no_cluster_commands, a_password_is_rotated, a_full_server_is_retried, open_connections_log_in_again);
 
 async fn a_user_needs_no_password_and_no_cluster_commands(deployment: Deployment) -> Outcome {
     deployment.nodes[0].ok("ACL SETUSER reader on nopass ~* +@read +@connection");
@@ -46,6 +46,32 @@ async fn a_password_is_rotated(deployment: Deployment) -> Outcome {
     }
     let refusals: u64 = server.info("acl_access_denied_auth").parse()?;
     assert!(refusals < 250, "{refusals}");
+    Ok(())
+}
+
+async fn open_connections_log_in_again(deployment: Deployment) -> Outcome {
+    let server = &deployment.nodes[0];
+    server.ok("ACL SETUSER old on >x ~* &* +@all");
+    let (user, present) = watch::channel("old");
+    let provide = move || std::future::ready(Ok(Credentials::new(*present.borrow(), "x")));
+    let client = deployment.builder().credentials(provide).database(2).connect().await?;
+    let mut news = client.subscribe(["news"]).await?;
+    let watched = client.watch(["k"]).await?;
+    client.cached().get("k").await?;
+    let mut events = client.connection_events();
+
+    // The provider is ahead of the server.
+    user.send_replace("new");
+    eventually("a login is refused", async || server.info("acl_access_denied_auth") != "0").await;
+    server.ok("ACL SETUSER new on >x ~* &* +@all");
+    eventually("no connection has the old user", async || !server.run("CLIENT LIST").contains("user=old"))
+        .await;
+    server.run("ACL DELUSER old");
+    assert_eq!(watched.exec(cmd::incr("k")).await?, Some(1));
+    client.publish("news", "hello").await?;
+    expect(&mut news, &["news hello"]).await;
+    assert_eq!(server.run("CLIENT LIST USER new").matches(" db=2 ").count(), 4);
+    assert_eq!(events.next().now_or_never(), None);
     Ok(())
 }
 
