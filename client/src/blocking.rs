@@ -1,5 +1,7 @@
 //! The client for programs without an async runtime.
 
+use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
@@ -139,6 +141,40 @@ impl BlockingClient {
         load: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, LoadError<E>> {
         self.block_on(self.client.get_or_load(key, options, || async { block_in_place(load) }))
+    }
+
+    /// See [`Client::get_or_load_optional`]. The loader may block, and may use this client.
+    ///
+    /// # Errors
+    /// As for [`Client::get_or_load`].
+    pub fn get_or_load_optional<T: ToArg + FromReply, E>(
+        &self,
+        key: impl ToArg,
+        options: LoadOptions,
+        load: impl FnOnce() -> Result<Option<T>, E>,
+    ) -> Result<Option<T>, LoadError<E>> {
+        self.block_on(self.client.get_or_load_optional(key, options, || async { block_in_place(load) }))
+    }
+
+    /// See [`Client::get_or_load_many`]. The loader may block, and may use this client.
+    ///
+    /// # Errors
+    /// As for [`Client::get_or_load`].
+    pub fn get_or_load_many<I, K, T, L, E>(
+        &self,
+        ids: impl IntoIterator<Item = I>,
+        key_of: impl Fn(&I) -> K,
+        options: LoadOptions,
+        mut load: impl FnMut(Vec<I>) -> Result<L, E>,
+    ) -> Result<HashMap<I, T>, LoadError<E>>
+    where
+        I: Clone + Eq + Hash,
+        K: ToArg,
+        T: ToArg + FromReply,
+        L: IntoIterator<Item = (I, T)>,
+    {
+        let load = |ids| std::future::ready(block_in_place(|| load(ids)));
+        self.block_on(self.client.get_or_load_many(ids, key_of, options, load))
     }
 
     /// See [`Client::invalidate`].

@@ -6,29 +6,40 @@
 
 mod flight;
 mod lease;
+mod miss;
 
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
+use futures_util::{StreamExt, stream};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
-use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
 pub(crate) use self::flight::Flights;
-use self::lease::{Lease, lease_key};
+use self::lease::lease_key;
+use self::miss::{Cause, Miss, resolve};
 use crate::args::encode;
-use crate::backoff::{Backoff, after};
-use crate::{Client, Error, FromReply, ReadFrom, ToArg, cmd};
+#[cfg(feature = "near-cache")]
+use crate::backoff::after;
+use crate::backoff::random;
+use crate::{Client, Error, FromReply, ToArg, cmd};
 
-/// How many loads of others a caller waits for.
-const LOADS_AWAITED: usize = 2;
+/// Stored for a value that the source does not have. It is not UTF-8, and it ends with the version of this format.
+const NOT_FOUND: Bytes = Bytes::from_static(b"\xffnuthatch:not-found:1");
+/// How many keys of one call have a command under way, so that each command has its whole deadline.
+const KEYS_AT_ONCE: usize = 512;
 
 /// How [`Client::get_or_load`] caches a value.
 #[derive(Debug, Clone, Copy)]
 #[must_use]
 pub struct LoadOptions {
     ttl: Duration,
+    jitter: Duration,
+    not_found_for: Option<Duration>,
     stale_for: Duration,
     lease: Duration,
     max_wait: Duration,
@@ -40,11 +51,27 @@ impl LoadOptions {
     pub fn new(ttl: Duration) -> Self {
         Self {
             ttl,
+            jitter: Duration::ZERO,
+            not_found_for: None,
             stale_for: Duration::ZERO,
             lease: Duration::from_secs(5),
             max_wait: Duration::from_secs(30),
             fall_back: false,
         }
+    }
+
+    /// Shortens each TTL by a random time of up to `most`, so that values that were loaded together do not expire together.
+    /// No TTL loses more than half.
+    pub fn jitter(self, most: Duration) -> Self {
+        Self { jitter: most, ..self }
+    }
+
+    /// Remembers for `ttl` that the loader of [`Client::get_or_load_optional`] or [`Client::get_or_load_many`] did not find a
+    /// value. By default, the next call loads again.
+    ///
+    /// The key then holds the bytes `\xffnuthatch:not-found:1`, which a plain `GET` returns as they are.
+    pub fn not_found_for(self, ttl: Duration) -> Self {
+        Self { not_found_for: Some(ttl), ..self }
     }
 
     /// Keeps the value this much longer. During that time one caller reloads it, and the others get the old value at once.
@@ -68,6 +95,12 @@ impl LoadOptions {
     pub fn fall_back(self) -> Self {
         Self { fall_back: true, ..self }
     }
+
+    /// How long the server keeps a value that is fresh for `ttl`.
+    fn lifetime(&self, ttl: Duration) -> Duration {
+        let cut = self.jitter.min(ttl / 2) / 1024 * (random() % 1025) as u32;
+        (ttl - cut).saturating_add(self.stale_for)
+    }
 }
 
 /// Why [`Client::get_or_load`] failed.
@@ -81,98 +114,17 @@ pub enum LoadError<E> {
     Loader(E),
 }
 
-/// One call of `get_or_load` that has found no fresh value.
-struct Miss<'a> {
-    client: &'a Client,
-    key: Bytes,
-    options: LoadOptions,
-    began: Instant,
-    wait_until: Instant,
+fn convert<T: FromReply>(value: &Bytes) -> Result<Option<T>, Error> {
+    if *value == NOT_FOUND { Ok(None) } else { T::from_reply(Frame::Bulk(value.clone())).map(Some) }
 }
 
-impl Miss<'_> {
-    /// Gets the value under a lease, this caller's or another's.
-    async fn resolve<T: FromReply, E>(
-        &self,
-        mut unusable: Option<Bytes>,
-        load: impl Future<Output = Result<Bytes, LoadError<E>>>,
-    ) -> Result<T, LoadError<E>> {
-        let mut holders = Vec::new();
-        while holders.len() <= LOADS_AWAITED {
-            let mut lease = Lease::new(self.client, &self.key, self.options, unusable.as_ref());
-            let leader = self.client.state.flights.lead(&self.key, Some(&lease.token)).ok();
-            let (holder, mut value) = match lease.acquire().await {
-                Ok(state) => state,
-                Err(error) if self.options.fall_back || refuses_writes(&error) => {
-                    return self.without_lease(load).await;
-                }
-                Err(error) => return Err(error.into()),
-            };
-            if holder == lease.token {
-                let loaded = load.await?;
-                lease.store(&loaded, value.as_ref()).await;
-                leader.into_iter().for_each(|leader| leader.finish(&loaded));
-                return convert(loaded);
-            }
-            if value.is_some() || !holders.contains(&holder) {
-                holders.push(holder.clone());
-            }
-            if value.is_none() && holders.len() <= LOADS_AWAITED {
-                let Ok(loaded) = timeout_at(self.wait_until, self.wait_for(&holder)).await else { break };
-                value = loaded;
-            }
-            if let Some(value) = value {
-                match T::from_reply(Frame::Bulk(value.clone())) {
-                    Ok(value) => return Ok(value),
-                    Err(_) => unusable = Some(value),
-                }
-            }
-        }
-        convert(load.await?)
-    }
-
-    /// Waits until that lease has ended. Returns the value if a task of this client has loaded it.
-    async fn wait_for(&self, holder: &Bytes) -> Option<Bytes> {
-        let _polling = match self.client.state.flights.lead(&self.key, Some(holder)) {
-            Ok(leader) => leader,
-            Err(follower) => return follower.result().await.map(|(_, value)| value),
-        };
-        let (primary, mut backoff) = (self.client.with_read_from(ReadFrom::Primary), Backoff::default());
-        loop {
-            sleep(backoff.next()).await;
-            // A batch bypasses the near cache.
-            let present = primary.batch(cmd::get(lease_key(&self.key))).await;
-            present.ok()?.filter(|present| present == holder)?;
-        }
-    }
-
-    async fn without_lease<T: FromReply, E>(
-        &self,
-        load: impl Future<Output = Result<Bytes, LoadError<E>>>,
-    ) -> Result<T, LoadError<E>> {
-        consume_budget().await;
-        for _ in 0..LOADS_AWAITED {
-            match self.client.state.flights.lead(&self.key, None) {
-                Ok(leader) => return convert(load.await.inspect(|value| leader.finish(value))?),
-                Err(follower) => {
-                    if let Ok(Some((began, value))) = timeout_at(self.wait_until, follower.result()).await
-                        && began >= self.began
-                    {
-                        return convert(value);
-                    }
-                }
-            }
-        }
-        convert(load.await?)
-    }
+fn encode_found(value: Option<impl ToArg>) -> Result<Bytes, Error> {
+    value.map_or(Ok(NOT_FOUND), encode)
 }
 
-fn convert<T: FromReply, E>(value: Bytes) -> Result<T, LoadError<E>> {
-    Ok(T::from_reply(Frame::Bulk(value))?)
-}
-
-fn refuses_writes(error: &Error) -> bool {
-    matches!(error.code(), Some("OOM" | "READONLY" | "MISCONF" | "NOREPLICAS" | "UNCERTAIN"))
+/// The results, in order.
+async fn in_parallel<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    stream::iter(futures).buffered(KEYS_AT_ONCE).collect().await
 }
 
 impl Client {
@@ -196,42 +148,146 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    /// [`LoadError::Loader`] if this caller's loader fails, and [`LoadError::Cache`] if the cache cannot be read and
+    /// [`LoadOptions::fall_back`] is not set.
     pub async fn get_or_load<T: ToArg + FromReply, E, F: Future<Output = Result<T, E>>>(
         &self,
         key: impl ToArg,
         options: LoadOptions,
         load: impl FnOnce() -> F,
     ) -> Result<T, LoadError<E>> {
-        let (key, began) = (encode(key)?, Instant::now());
-        let found = if options.fall_back && self.is_down(&key) {
-            None
-        } else {
-            match self.fresh_value(&key, options.stale_for).await {
-                Err(error) if !options.fall_back => return Err(error.into()),
-                found => found.ok(),
+        let key = encode(key)?;
+        let began = Instant::now();
+        let cause = match self.look_up(&key, options).await? {
+            Ok(value) => match convert(&value) {
+                Ok(Some(value)) => return Ok(value),
+                Ok(None) | Err(_) => Cause::Unusable(value),
+            },
+            Err(cause) => cause,
+        };
+        let is_usable = |value: &Bytes| matches!(convert::<T>(value), Ok(Some(_)));
+        let load = async { Ok(encode(load().await.map_err(LoadError::Loader)?)?) };
+        let value =
+            Box::pin(load_one(Miss::new(self, 0, key, options, began, cause), is_usable, load)).await?;
+        Ok(T::from_reply(Frame::Bulk(value))?)
+    }
+
+    /// Like [`Self::get_or_load`], for a source that may not have the value; see [`LoadOptions::not_found_for`].
+    ///
+    /// # Errors
+    /// As for [`Self::get_or_load`].
+    pub async fn get_or_load_optional<T: ToArg + FromReply, E, F: Future<Output = Result<Option<T>, E>>>(
+        &self,
+        key: impl ToArg,
+        options: LoadOptions,
+        load: impl FnOnce() -> F,
+    ) -> Result<Option<T>, LoadError<E>> {
+        let key = encode(key)?;
+        let began = Instant::now();
+        let cause = match self.look_up(&key, options).await? {
+            Ok(value) => match convert(&value) {
+                Ok(value) => return Ok(value),
+                Err(_) => Cause::Unusable(value),
+            },
+            Err(cause) => cause,
+        };
+        let is_usable = |value: &Bytes| convert::<T>(value).is_ok();
+        let load = async { Ok(encode_found(load().await.map_err(LoadError::Loader)?)?) };
+        let value =
+            Box::pin(load_one(Miss::new(self, 0, key, options, began, cause), is_usable, load)).await?;
+        Ok(convert(&value)?)
+    }
+
+    /// Like [`Self::get_or_load_optional`] for each id, with one call of `load` for all that this caller must load. An id
+    /// that `load` leaves out is not found, and is missing from the result.
+    ///
+    /// Ids that others are loading are awaited. Only if such a load fails or is invalidated, `load` is called again for those.
+    ///
+    /// ```no_run
+    /// # use std::collections::HashMap;
+    /// # async fn query(ids: Vec<u32>) -> std::io::Result<Vec<(u32, String)>> { Ok(Vec::new()) }
+    /// # async fn example(client: nuthatch_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use nuthatch_client::LoadOptions;
+    ///
+    /// let options = LoadOptions::new(Duration::from_secs(600))
+    ///     .jitter(Duration::from_secs(60))
+    ///     .not_found_for(Duration::from_secs(10));
+    /// let names: HashMap<u32, String> =
+    ///     client.get_or_load_many([7, 8, 9], |id| format!("user:{id}:name"), options, query).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Self::get_or_load`]. One error fails the whole call.
+    pub async fn get_or_load_many<I, K, T, L, E, F>(
+        &self,
+        ids: impl IntoIterator<Item = I>,
+        key_of: impl Fn(&I) -> K,
+        options: LoadOptions,
+        mut load: impl FnMut(Vec<I>) -> F,
+    ) -> Result<HashMap<I, T>, LoadError<E>>
+    where
+        I: Clone + Eq + Hash,
+        K: ToArg,
+        T: ToArg + FromReply,
+        L: IntoIterator<Item = (I, T)>,
+        F: Future<Output = Result<L, E>>,
+    {
+        let began = Instant::now();
+        let ids = distinct(ids);
+        let keys = ids.iter().map(|id| encode(key_of(id))).collect::<Result<Vec<_>, _>>()?;
+        let lookups = in_parallel(keys.iter().map(|key| self.look_up(key, options)).collect()).await;
+        let mut found = HashMap::new();
+        let mut misses = Vec::new();
+        for (index, (key, lookup)) in keys.into_iter().zip(lookups).enumerate() {
+            let cause = match lookup? {
+                Ok(value) => match convert(&value) {
+                    Ok(value) => {
+                        found.extend(value.map(|value| (ids[index].clone(), value)));
+                        continue;
+                    }
+                    Err(_) => Cause::Unusable(value),
+                },
+                Err(cause) => cause,
+            };
+            misses.push(Miss::new(self, index, key, options, began, cause));
+        }
+        let load_indices = |indices: Vec<usize>| {
+            let wanted = Vec::from_iter(indices.into_iter().map(|index| ids[index].clone()));
+            let loading = load(wanted.clone());
+            async move {
+                let mut loaded = HashMap::<I, T>::from_iter(loading.await.map_err(LoadError::Loader)?);
+                Ok(wanted.iter().map(|id| encode_found(loaded.remove(id))).collect::<Result<_, _>>()?)
             }
         };
-        if let Some(Some(value)) = &found
-            && let Ok(value) = T::from_reply(Frame::Bulk(value.clone()))
-        {
-            return Ok(value);
+        for (index, value) in resolve(misses, |value| convert::<T>(value).is_ok(), load_indices).await? {
+            found.extend(convert(&value)?.map(|value| (ids[index].clone(), value)));
         }
-        let load = async {
-            self.counters().loads.add(1);
-            Ok(encode(load().await.map_err(LoadError::Loader)?)?)
-        };
-        let miss = Miss { client: self, key, options, began, wait_until: after(options.max_wait) };
-        match found {
-            Some(unusable) => Box::pin(miss.resolve(unusable, load)).await,
-            None => Box::pin(miss.without_lease(load)).await,
-        }
+        Ok(found)
     }
 
     /// Deletes a value of [`Self::get_or_load`] and revokes its lease, so that a load that began before cannot store what it
     /// has read. Call it after changing the source.
+    #[doc = call_errors!()]
     pub async fn invalidate(&self, key: impl ToArg) -> Result<(), Error> {
         let key = encode(key)?;
         self.run(cmd::del([&key, &lease_key(&key)]).idempotent()).await.map(drop)
+    }
+
+    /// The fresh value of a key, or why there is none.
+    async fn look_up(&self, key: &Bytes, options: LoadOptions) -> Result<Result<Bytes, Cause>, Error> {
+        if options.fall_back && self.is_down(key) {
+            return Ok(Err(Cause::CacheDown));
+        }
+        match self.fresh_value(key, options.stale_for).await {
+            Ok(value) => Ok(value.ok_or(Cause::Absent)),
+            Err(_) if options.fall_back => Ok(Err(Cause::CacheDown)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Whether the last attempt to reach the key's primary failed. If so, another starts in the background.
@@ -262,5 +318,44 @@ impl Client {
         }
         let (value, left) = self.batch((cmd::get(key), cmd::ttl(key))).await?;
         Ok(value.filter(|_| left.is_none_or(|left| left >= stale_for)))
+    }
+}
+
+fn distinct<I: Clone + Eq + Hash>(ids: impl IntoIterator<Item = I>) -> Vec<I> {
+    let mut seen = HashSet::new();
+    ids.into_iter().filter(|id| seen.insert(id.clone())).collect()
+}
+
+async fn load_one<E>(
+    miss: Miss<'_>,
+    is_usable: fn(&Bytes) -> bool,
+    load: impl Future<Output = Result<Bytes, LoadError<E>>>,
+) -> Result<Bytes, LoadError<E>> {
+    // A load ends the miss of its key, so there is no second one.
+    let mut load = Some(load);
+    let load_once = |_| {
+        let load = load.take();
+        async { Ok(Vec::from_iter(OptionFuture::from(load).await.transpose()?)) }
+    };
+    let value = resolve(vec![miss], is_usable, load_once).await?.pop();
+    Ok(value.ok_or_else(|| Error::unexpected("a loaded value"))?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jitter_spreads_lifetimes_within_its_bounds() {
+        let seconds = Duration::from_secs;
+        let options = LoadOptions::new(seconds(100)).jitter(seconds(20)).stale_for(seconds(1000));
+        for (ttl, least) in [(100, 1080), (10, 1005)] {
+            let lifetimes = HashSet::<Duration>::from_iter((0..200).map(|_| options.lifetime(seconds(ttl))));
+            assert!(lifetimes.len() > 100);
+            assert!(
+                lifetimes.iter().all(|lifetime| (seconds(least)..=seconds(1000 + ttl)).contains(lifetime))
+            );
+        }
+        assert_eq!(LoadOptions::new(Duration::MAX).lifetime(Duration::MAX), Duration::MAX);
     }
 }

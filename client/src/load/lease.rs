@@ -2,6 +2,7 @@
 //! renews it. Only the holder can store the value, and only if the key has not been written meanwhile.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot, hash_tag};
@@ -12,6 +13,7 @@ use tokio::time::sleep;
 use super::LoadOptions;
 use crate::args::millis;
 use crate::backoff::random;
+use crate::pool::Access;
 use crate::{Args, Client, Command, Error, FromReply, Script};
 
 /// ARGV of every script: the token, the stale period, and the digest of a value that counts as missing.
@@ -31,13 +33,14 @@ static ACQUIRE: LazyLock<Script> = LazyLock::new(|| {
     ))
 });
 
-/// Further ARGV: the value, its time to live, and the digest of the stale value that it replaces.
+/// Further ARGV: the value, its time to live, and the digest of the stale value that it replaces. With 0, that is deleted.
 static STORE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(format!(
         "{READ}
         if holder ~= ARGV[1] then return end
         if not value or (not fresh and redis.sha1hex(value) == ARGV[6]) then
-            redis.call('SET', KEYS[1], ARGV[4], 'PX', ARGV[5])
+            if ARGV[5] == '0' then redis.call('DEL', KEYS[1])
+            else redis.call('SET', KEYS[1], ARGV[4], 'PX', ARGV[5]) end
         end
         redis.call('DEL', KEYS[2])"
     ))
@@ -111,7 +114,12 @@ impl<'a> Lease<'a> {
 
     fn call<T: FromReply>(&self, script: &Script, args: impl Into<Args>) -> Command<T> {
         let args = (&self.token, millis(self.options.stale_for), &self.unusable, args.into());
-        script.call_with(&self.keys, args).idempotent()
+        let mut command = script.call_with(&self.keys, args).idempotent();
+        // These scripts are quick, so they need not share a connection with others that may be slow.
+        if let Ok(request) = &mut command.request {
+            request.access = Access::WRITE;
+        }
+        command
     }
 
     /// The holder's token, which is empty if the value is fresh, and the value.
@@ -136,8 +144,8 @@ impl<'a> Lease<'a> {
     }
 
     /// Stores the value in place of the `stale` one if possible, and releases the lease.
-    pub(super) async fn store(&mut self, value: &Bytes, stale: Option<&Bytes>) {
-        let ttl = millis(self.options.ttl.saturating_add(self.options.stale_for));
+    pub(super) async fn store(&mut self, value: &Bytes, lifetime: Duration, stale: Option<&Bytes>) {
+        let ttl = millis(lifetime);
         self.held = self.client.run(self.call::<()>(&STORE, (value, ttl, digest(stale)))).await.is_err();
     }
 }

@@ -1,5 +1,6 @@
 //! `get_or_load` and the near cache under races, failures and outages.
 
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,12 +9,13 @@ use futures_util::future::{join_all, try_join_all};
 use nuthatch_client::cmd::ExpireIf;
 use nuthatch_client::{Effect, LoadError, LoadOptions, NearCache, cmd};
 use nuthatch_harness::{Cluster, Peer, Server};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::caching::{await_hit, begin_load, load, trusting};
 use super::{Deployment, HOUR, Kind, Outcome, eventually};
 
-against!(all: a_load_never_hides_a_newer_value);
+against!(all: a_load_never_hides_a_newer_value, many_keys_take_one_load, not_found_has_its_own_ttl);
 against!(standalone: waiting_is_bounded, the_loader_serves_while_the_cache_is_down, the_near_cache_saves_reads);
 
 async fn a_load_never_hides_a_newer_value(deployment: Deployment) -> Outcome {
@@ -39,6 +41,70 @@ async fn a_load_never_hides_a_newer_value(deployment: Deployment) -> Outcome {
     deployment.nodes.iter().for_each(|node| node.ok("CONFIG SET maxmemory-policy noeviction maxmemory 1"));
     eventually("memory is full", async || other.set("{full}x", "v").await.is_err()).await;
     assert_eq!((load(&client, "full", options, 5).await?, client.get("full").await?), (5, None));
+    Ok(())
+}
+
+async fn many_keys_take_one_load(deployment: Deployment) -> Outcome {
+    let client = deployment.client().await;
+    let options = LoadOptions::new(HOUR).jitter(HOUR / 4).not_found_for(HOUR).lease(HOUR).max_wait(HOUR);
+    let loads = Mutex::new(Vec::new());
+    let query = |ids: Vec<i64>| {
+        loads.lock().push(ids.clone());
+        std::future::ready(Ok::<_, Infallible>(Vec::from_iter(
+            ids.into_iter().filter(|id| id % 10 != 9).map(|id| (id, -id)),
+        )))
+    };
+    let key = |id: &i64| format!("row:{id}");
+    client.mset(&[("row:0", "100"), ("row:1", "no number")]).await?;
+    let (finish, other) = begin_load(&client, "row:2", options).await;
+    let finish_other = async {
+        eventually("the rest is loaded meanwhile", async || !loads.lock().is_empty()).await;
+        finish.send(102).expect("the loader waits");
+    };
+    let ids = (0..1000).chain(0..10);
+    let found = tokio::join!(client.get_or_load_many(ids.clone(), key, options, query), finish_other).0?;
+    let mut expected = HashMap::from_iter((0..1000).filter(|id| id % 10 != 9).map(|id| (id, -id)));
+    expected.extend([(0, 100), (2, other.await??)]);
+    assert_eq!(found, expected);
+    assert_eq!(client.get_or_load_many(ids, key, options, query).await?, expected);
+    assert_eq!(*loads.lock(), [Vec::from_iter([1].into_iter().chain(3..1000))]);
+
+    let ttls = client.batch(Vec::from_iter((3..1000).map(|id| cmd::ttl(key(&id))))).await?;
+    let minutes = HashSet::<u64>::from_iter(ttls.into_iter().map(|ttl| ttl.expect("a TTL").as_secs() / 60));
+    assert!(minutes.len() >= 15 && minutes.iter().all(|minutes| (40..=60).contains(minutes)), "{minutes:?}");
+
+    // Callers that get each other's leases must not wait for each other.
+    let second = deployment.client().await;
+    loads.lock().clear();
+    let (first, second) = tokio::join!(
+        client.get_or_load_many(1000..1500, key, options, query),
+        second.get_or_load_many((1000..1500).rev(), key, options, query)
+    );
+    assert_eq!((first?, loads.lock().concat().len()), (second?, 500));
+    Ok(())
+}
+
+async fn not_found_has_its_own_ttl(deployment: Deployment) -> Outcome {
+    let client = deployment.client().await;
+    let optional = async |key, options, value: Option<i64>| {
+        client.get_or_load_optional(key, options, || std::future::ready(Ok::<_, Infallible>(value))).await
+    };
+    let forgetting = LoadOptions::new(HOUR);
+    let options = forgetting.not_found_for(HOUR / 6);
+    assert_eq!(
+        (optional("a", forgetting, None).await?, optional("a", options, Some(1)).await?),
+        (None, Some(1))
+    );
+    assert_eq!((optional("b", options, None).await?, optional("b", options, Some(1)).await?), (None, None));
+    assert!(client.ttl("a").await? > Some(HOUR / 2) && client.ttl("b").await? <= Some(HOUR / 6));
+    assert_eq!(client.get("b").await?.as_deref(), Some(&b"\xffnuthatch:not-found:1"[..]), "a stored format");
+    client.invalidate("b").await?;
+    assert_eq!(optional("b", options, Some(2)).await?, Some(2));
+
+    // A stale value whose row has gone is deleted, and a caller that needs a value replaces the marker.
+    assert_eq!(optional("a", forgetting.stale_for(2 * HOUR), None).await?, None);
+    assert_eq!((client.get("a").await?, optional("a", options, None).await?), (None, None));
+    assert_eq!((load(&client, "a", options, 3).await?, client.get_as("a").await?), (3, Some(3)));
     Ok(())
 }
 

@@ -2,12 +2,16 @@
 //!
 //! It reaches a cluster through its first node only, and standalone servers through a proxy that follows the primary.
 
+use std::collections::HashMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use nuthatch_client::cmd::StreamEntry;
-use nuthatch_client::{BlockingClient, Client, Consumer, Credentials, Error, Event, NearCache, Subscription};
+use nuthatch_client::{
+    BlockingClient, Client, Consumer, Credentials, Error, Event, LoadOptions, NearCache, Subscription,
+};
 use nuthatch_harness::{Relay, TIMEOUT, eventually};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -93,6 +97,17 @@ impl Application {
             cache.get_as(&key).is_ok_and(|value| value == Some(serial))
                 && cache.client().statistics().cache_hits > hits
         });
+        self.check_cache_aside();
+    }
+
+    /// The source has the present serial number in one row, and lacks the other.
+    fn check_cache_aside(&self) {
+        let rows = [name("row:present"), name("row:absent")];
+        let options = LoadOptions::new(10 * TIMEOUT).not_found_for(10 * TIMEOUT);
+        eventually("the row is invalidated", || self.cache.invalidate(&rows[0]).is_ok());
+        let query = |_| Ok::<_, Infallible>([(0, self.serial)]);
+        let found = self.cache.get_or_load_many([0, 1], |&id| &rows[id], options, query);
+        assert_eq!(found.expect("the cache is up"), HashMap::from([(0, self.serial)]));
     }
 
     /// The first message is published whether or not the client has resubscribed. It arrives, or a gap is reported.
