@@ -4,18 +4,22 @@
 //! until an invalidation comes or the connection ends, so it tests the server alone. The [`Party::Control`] ignores
 //! invalidations, to prove in every run that [`staleness`](super::checkers::staleness) can fail.
 //!
+//! A [`Party::Loader`] reads the counters of a database by cache-aside, and a [`Party::Source`] changes and invalidates them.
+//!
 //! Each lane is one slot. It has one permanent counter, and others that are cached as missing before their first write.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nuthatch_client::{Client, Effect, NearCache};
+use nuthatch_client::{Client, Effect, LoadOptions, NearCache};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -46,6 +50,10 @@ pub enum Party {
     Tracker,
     /// A cache that ignores invalidations.
     Control,
+    /// The only writer of a counter in the database. Its increment ends with the invalidation.
+    Source,
+    /// `get_or_load_many` or `get_or_load_optional`.
+    Loader,
 }
 
 /// An increment that may have run, or a read that a cache answered.
@@ -103,6 +111,12 @@ pub async fn work(nodes: Vec<SocketAddr>, journal: Arc<Journal>, stop: Arc<Atomi
         tasks.spawn(write(nodes.clone(), lane.clone()));
         tasks.spawn(read(nodes.clone(), lane.clone()));
     }
+    let database = Arc::new(Database::default());
+    for lane in &lanes {
+        tasks.spawn(change_source(nodes.clone(), lane.clone(), Arc::clone(&database)));
+        tasks.spawn(load(nodes.clone(), vec![lane.clone()], Arc::clone(&database)));
+    }
+    tasks.spawn(load(nodes.clone(), lanes.clone(), database));
     for &node in &nodes {
         let lanes = lanes.clone();
         tasks.spawn(async move {
@@ -156,6 +170,65 @@ async fn read(nodes: Vec<SocketAddr>, lane: Lane) {
             {
                 lane.note(&counter, Party::NearCache, Some(value.unwrap_or(0)), at);
             }
+        }
+        sleep(READ_PERIOD).await;
+    }
+}
+
+/// The source of cache-aside. A counter is missing until its first increment.
+#[derive(Default)]
+struct Database(Mutex<HashMap<String, u64>>);
+
+impl Database {
+    /// Is slow after it has read, so that many loads are overtaken by an invalidation.
+    async fn query(&self, rows: Vec<String>) -> Result<HashMap<String, u64>, Infallible> {
+        let mut found = self.0.lock().clone();
+        found.retain(|row, _| rows.contains(row));
+        sleep(READ_PERIOD).await;
+        Ok(found)
+    }
+}
+
+fn row(counter: String) -> String {
+    counter + ":row"
+}
+
+async fn change_source(nodes: Vec<SocketAddr>, lane: Lane, database: Arc<Database>) {
+    let client = connect(&nodes).await;
+    loop {
+        for row in lane.written().into_iter().map(row) {
+            let sum = *database.0.lock().entry(row.clone()).and_modify(|sum| *sum += 1).or_insert(1);
+            if client.invalidate(&row).await.is_ok() {
+                lane.note(&row, Party::Source, Some(sum), lane.journal.now());
+            }
+            sleep(WRITE_PERIOD).await;
+        }
+    }
+}
+
+/// Values go stale within a run, and nothing but an invalidation removes them.
+async fn load(nodes: Vec<SocketAddr>, lanes: Vec<Lane>, database: Arc<Database>) {
+    let client = connect(&nodes).await;
+    let options = LoadOptions::new(2 * WRITE_PERIOD)
+        .jitter(WRITE_PERIOD)
+        .not_found_for(2 * WRITE_PERIOD)
+        .stale_for(Duration::from_secs(3600))
+        .max_wait(Duration::from_secs(1));
+    let lane = &lanes[0];
+    // One turn in two also loads while the cache is down.
+    for options in [options, options.fall_back()].into_iter().cycle() {
+        let rows = Vec::from_iter(lanes.iter().flat_map(Lane::read).map(row));
+        let began = lane.journal.now();
+        let query = |rows| database.query(rows);
+        if let Ok(found) = client.get_or_load_many(rows.clone(), String::clone, options, query).await {
+            for row in &rows {
+                lane.note(row, Party::Loader, Some(found.get(row).copied().unwrap_or(0)), began);
+            }
+        }
+        let began = lane.journal.now();
+        let query = async || database.query(rows[..1].to_vec()).await.map(|found| found.into_values().next());
+        if let Ok(value) = client.get_or_load_optional(&rows[0], options, query).await {
+            lane.note(&rows[0], Party::Loader, Some(value.unwrap_or(0)), began);
         }
         sleep(READ_PERIOD).await;
     }

@@ -21,7 +21,7 @@ pub struct Findings<'a> {
 /// was whole again restarts that allowance.
 pub fn check<'a>(accesses: &'a [Access], party: Party, limit: Micros, excuses: &[Fault]) -> Findings<'a> {
     let mut sums: HashMap<&str, Vec<(u64, Micros)>> = HashMap::new();
-    for write in accesses.iter().filter(|access| access.by == Party::Writer) {
+    for write in accesses.iter().filter(|access| matches!(access.by, Party::Writer | Party::Source)) {
         sums.entry(&write.counter).or_default().extend(write.value.map(|sum| (sum, write.at)));
     }
     let due = |since: Micros| {

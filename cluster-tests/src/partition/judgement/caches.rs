@@ -33,6 +33,7 @@ impl Verdicts<'_> {
                 limit + MAX_STALENESS,
                 &[],
             ),
+            ("cache-aside serves no invalidated value, also during faults", Party::Loader, 0, &[]),
         ] {
             let found = staleness::check(accesses, party, limit, excuses);
             let first = found.stale.first().map_or(String::new(), |(hit, age)| {
