@@ -5,6 +5,7 @@
 pub(crate) mod builder;
 pub(crate) mod call;
 mod commands;
+mod documents;
 pub(crate) mod freshness;
 pub(crate) mod pipeline;
 mod primaries;

@@ -43,6 +43,8 @@ mod reply;
 mod request;
 mod router;
 mod script;
+#[cfg(feature = "search")]
+pub mod search;
 mod snapshot;
 mod statistics;
 mod subscription;

@@ -88,7 +88,7 @@ methods! {
     fn mset(pairs: impl PairList) -> () => encode_pairs(pairs);
 }
 
-fn encode_all(keys: impl ArgList) -> Result<Vec<Bytes>, Error> {
+pub(super) fn encode_all(keys: impl ArgList) -> Result<Vec<Bytes>, Error> {
     keys.into_iter().map(encode).collect()
 }
 

@@ -14,21 +14,24 @@ options! {
     }
 }
 
+constructors! {
+    /// Sets triples of a key, a path and a value in one step.
+    fn json_mset(triples: impl IntoIterator<Item = (impl ToArg, impl ToArg, impl ToArg)>) -> ()
+        = "JSON.MSET" [triples.into_iter().fold(Args::default(), |all, (k, p, v)| all.arg(k).arg(p).arg(v))];
+    /// Like `json_get`, for each key.
+    fn json_mget(keys: impl ArgList, path: impl ToArg) -> Vec<Option<String>> = "JSON.MGET" [Each(keys), path];
+}
+
 commands! {
     /// Sets the matches to JSON text, adds a member, or creates a document at `$`; false if the parent is missing.
     fn json_set(key: impl ToArg, path: impl ToArg, value: impl ToArg) -> bool = "JSON.SET" [key, path, value];
     /// Like `json_set`, under a condition.
     fn json_set_with(key: impl ToArg, path: impl ToArg, value: impl ToArg, options: &JsonSetOptions) -> bool
         = "JSON.SET" [key, path, value, options];
-    /// Sets triples of a key, a path and a value in one step.
-    fn json_mset(triples: impl IntoIterator<Item = (impl ToArg, impl ToArg, impl ToArg)>) -> ()
-        = "JSON.MSET" [triples.into_iter().fold(Args::default(), |all, (k, p, v)| all.arg(k).arg(p).arg(v))];
     /// Applies a merge patch (RFC 7396) to the matches; false if the parent is missing.
     fn json_merge(key: impl ToArg, path: impl ToArg, patch: impl ToArg) -> bool = "JSON.MERGE" [key, path, patch];
     /// JSON text: an array of the matches of a `$` path, or the one value of a legacy path such as `.`.
     fn json_get(key: impl ToArg, path: impl ToArg) -> Option<String> = "JSON.GET" [key, path];
-    /// Like `json_get`, for each key.
-    fn json_mget(keys: impl ArgList, path: impl ToArg) -> Vec<Option<String>> = "JSON.MGET" [Each(keys), path];
     /// The matches as nested replies.
     fn json_resp(key: impl ToArg, path: impl ToArg) -> Frame = "JSON.RESP" [key, path];
     /// Deletes the matches; how many there were.

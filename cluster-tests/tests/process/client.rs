@@ -52,6 +52,7 @@ mod loading;
 mod logins;
 mod pubsub;
 mod recovery;
+mod search;
 mod sentinel;
 mod streams;
 mod transactions;
