@@ -21,6 +21,8 @@ def sources(root: Path) -> Iterator[Path]:
     """The files of the target that starts at `root`."""
     yield from root.parent.rglob("*.rs")
     yield from (root.parent / path for path in re.findall(r'#\[path = "(.+)"\]', root.read_text()))
+    # The code in such a page is compiled as a doctest.
+    yield from (root.parent / path for path in re.findall(r'#!\[doc = include_str!\("(.+)"\)', root.read_text()))
 
 
 def unused() -> Iterator[str]:

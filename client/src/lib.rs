@@ -1,7 +1,38 @@
 //! A client of Nuthatch, and of any other server that speaks Redis's protocol, clustered or not.
 //!
+//! | Task | Start at |
+//! | --- | --- |
+//! | Connect | [`Client::connect`] with [a URL](Builder::from_url); [`Builder`] for options |
+//! | Start while the cache is down | [`Builder::connect_lazy`], [`LoadOptions::fall_back`] |
+//! | Rotate passwords and certificates | [`Builder::credentials`], [`Builder::tls_provider`] |
+//! | Reach a cluster behind NAT | [`Builder::map_addresses`] |
+//! | Run without async | [`BlockingClient`] |
+//! | Run typed commands | The methods of [`Client`], and the constructors in [`cmd`] |
+//! | Use your own types | [`ToArg`], [`FromReply`], [`Command::decode`], [`Client::typed`] |
+//! | Store structs as hashes | [`hash_fields!`], [`Client::hset_from`], [`Client::hgetall_as`] |
+#![cfg_attr(
+    feature = "json",
+    doc = "| Store values and documents with serde | [`Json`], [`Client::json_get_as`] |"
+)]
+//! | Run other commands | [`Client::command`], [`Command::new`], [`Client::run_on_primaries`] |
+//! | Pipeline across shards | [`Client::batch`] |
+//! | Run transactions | [`Client::atomic`]; [`Client::transaction`] with `WATCH` |
+//! | Run scripts and functions | [`Script`], [`Client::function_load`], [`cmd::fcall`] |
+#![cfg_attr(feature = "search", doc = "| Search by text, tags, numbers and vectors | [`search`] |")]
+//! | Scan keys, and consume streams | [`Client::scan`], [`Client::consume`] |
+//! | Subscribe | [`Client::subscribe`], [`Client::psubscribe`], [`Client::ssubscribe`] |
+//! | Choose when a write is acknowledged | [`Builder::durability`], [`Client::with_durability`] |
+//! | Read from replicas | [`Builder::read_from`], [`Builder::zone`] |
+#![cfg_attr(feature = "near-cache", doc = "| Cache in the process | [`Client::cached`], [`NearCache`] |")]
+//! | Cache a database's rows | [`Client::get_or_load`], [`Client::get_or_load_many`], [`LoadOptions`], [`Client::invalidate`] |
+//! | Handle errors | [`Error`], [`Effect`] |
+//! | Monitor | [`Client::statistics`], [`Client::connection_events`] |
+//! | Test a service | [Testing a service](#testing-a-service) |
+//! | Read whole programs | [`examples`] |
+//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
+#![warn(clippy::missing_errors_doc)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 /// The `# Errors` section of a call that fails only as all calls do.
