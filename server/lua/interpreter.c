@@ -121,6 +121,53 @@ static void announcegrowth (global_State *g, size_t bytes) {
   g->ongrowth(g->growthud, bytes + GROWTHSTEP);
 }
 
+#define FREEBYTESMAX (512 << 10)
+
+/* Returns the kept blocks to the allocator. */
+static void releaseblocks (global_State *g) {
+  int i;
+  for (i = 0; i < NUMBLOCKSIZES; i++) {
+    while (g->freeblocks[i] != NULL) {
+      void *block = g->freeblocks[i];
+      g->freeblocks[i] = *(void **)block;
+      (*g->frealloc)(g->ud, block, i, 0);
+    }
+  }
+  g->freebytes = 0;
+}
+
+/*
+** The allocator, behind a list of free blocks for each small size. A block has
+** left the CPU's cache by the time that it is used again, so the next one is
+** fetched ahead. Sizes are exact, so that the collector counts what the limit
+** does. Kept blocks are released before an allocation fails.
+*/
+static inline void *resizeblock (global_State *g, void *block, size_t osize, size_t nsize) {
+  void *resized;
+  int haskept = osize == 0 && nsize < NUMBLOCKSIZES && g->freeblocks[nsize] != NULL;
+  int issmall = osize >= sizeof(void *) && osize < NUMBLOCKSIZES;
+  if (osize == nsize) return block;
+  if (haskept) {
+    void **list = &g->freeblocks[nsize];
+    block = *list;
+    *list = *(void **)block;
+    __builtin_prefetch(*list, 1);
+    g->freebytes -= nsize;
+    return block;
+  }
+  if (nsize == 0 && issmall && g->freebytes < FREEBYTESMAX && g->freebytes < g->heaplimit/32) {
+    void **list = &g->freeblocks[osize];
+    *(void **)block = *list;
+    *list = block;
+    g->freebytes += osize;
+    return NULL;
+  }
+  resized = (*g->frealloc)(g->ud, block, osize, nsize);
+  if (resized != NULL || nsize == 0 || g->freebytes == 0) return resized;
+  releaseblocks(g);
+  return (*g->frealloc)(g->ud, block, osize, nsize);
+}
+
 static const char *readnothing (lua_State *L, void *data, size_t *size) {
   UNUSED(L); UNUSED(data); UNUSED(size);
   return NULL;
@@ -185,6 +232,14 @@ int nuthatch_protect (lua_State *L) {
   hvalue(L->base)->isprotected = 1;
   lua_settop(L, 1);
   return 1;
+}
+
+/*
+** Calls `f' in the running frame, which costs far less than lua_pcall. If it
+** raises an error, returns the status and leaves the message on top.
+*/
+int nuthatch_try (lua_State *L, Pfunc f, void *ud) {
+  return luaD_pcall(L, f, ud, savestack(L, L->top), 0);
 }
 
 /* Pops a name and, below it, a value, and sets that read-only global. */

@@ -13,6 +13,7 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use crate::arguments::{Arguments, located};
 use crate::output::Repeats;
+use crate::stack::Builder;
 
 /// The library.
 pub(crate) fn table(lua: &Lua) -> Result<Table> {
@@ -60,19 +61,24 @@ fn unpack(lua: &Lua, args: &Arguments<'_>, part: Option<(i64, i64)>) -> Result<M
     let Some(rest) = rest else {
         return Err(located(lua, &format!("Start offset {offset} greater than input length {len}.")));
     };
-    let mut reader = unpack::Reader::new(lua, rest);
-    let mut values = Vec::new();
-    while !reader.is_done() && (values.len() as i64) < limit {
-        values.push(reader.value().map_err(|error| error.raised(lua))?);
-        if values.len() >= unpack::RESULTS_MAX {
-            return Err(unpack::Unreadable::TooMany.raised(lua));
+    let mut reader = unpack::Reader::new(rest);
+    let values = Builder::build(lua, None, |builder| {
+        let mut count = 0;
+        while !reader.is_done() && (count as i64) < limit {
+            reader.value(builder)?;
+            count += 1;
+            if count >= unpack::RESULTS_MAX {
+                return Err(unpack::Unreadable::TooMany);
+            }
         }
-    }
+        Ok(())
+    });
+    let mut values = values.map_err(|error| error.raised(lua))?;
     if part.is_some() {
         let end = if reader.is_done() { -1 } else { (len - reader.left()) as i64 };
-        values.insert(0, Value::Integer(end));
+        values.push_front(Value::Integer(end));
     }
-    Ok(MultiValue::from_iter(values))
+    Ok(values)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Values on Lua's stack: a command's reply is pushed there, and a script's result is read from there.
+//! Values on Lua's stack: a command's reply and decoded documents are pushed there, and a script's result is read from there.
 //!
 //! Which table means what is Redis's convention: a status is `{ok = ...}`, an error `{err = ...}`, a double `{double = ...}`.
 //!
@@ -7,8 +7,9 @@
 //! Source: the documentation of Redis, "Redis Lua API reference", data type conversion.
 
 use std::ffi::{CStr, c_int, c_void};
+use std::ptr;
 
-use mlua::{Lua, RegistryKey};
+use mlua::{Error, Lua, MultiValue, RegistryKey, Table};
 use mlua_sys::{self as ffi, lua_State};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
@@ -301,6 +302,118 @@ unsafe fn push_aggregate(state: *mut lua_State, reader: &mut Reader<'_>, kind: u
             }
         }
         wrap(state, if kind == b'%' { c"map" } else { c"set" });
+    }
+}
+
+/// One change to the top of the stack.
+#[derive(Clone, Copy)]
+pub(crate) enum Step<'a> {
+    Nil,
+    /// `cjson.null`.
+    Null,
+    Boolean(bool),
+    Number(f64),
+    String(&'a [u8]),
+    Table,
+    /// Gives the table on top the builder's metatable, if it has one.
+    SetMetatable,
+    /// Moves a value into the table below it, at this position.
+    SetElement(c_int),
+    /// Moves a key and a value into the table below them.
+    SetField,
+}
+
+/// Builds values on the stack. mlua would allocate two closures for each element, to catch the errors.
+pub(crate) struct Builder {
+    state: *mut lua_State,
+}
+
+/// Where a builder has its metatable or nil. Its values follow.
+const METATABLE: c_int = 1;
+
+// From `interpreter.c`.
+unsafe extern "C-unwind" {
+    fn nuthatch_try(
+        state: *mut lua_State,
+        function: unsafe extern "C-unwind" fn(*mut lua_State, *const c_void),
+        argument: *const c_void,
+    ) -> c_int;
+}
+
+impl Builder {
+    /// Returns the values that `fill` leaves. `fill` must not use `lua` itself.
+    pub(crate) fn build<E: From<Error>>(
+        lua: &Lua,
+        metatable: Option<Table>,
+        fill: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) -> Result<MultiValue, E> {
+        let mut filled = Ok(());
+        // SAFETY: the closure runs in a frame of its own, which begins with the argument. Nothing in it raises an error.
+        let values = unsafe {
+            lua.exec_raw(metatable, |state| {
+                filled = fill(&mut Self { state });
+                if filled.is_err() {
+                    ffi::lua_settop(state, METATABLE);
+                }
+                ffi::lua_remove(state, METATABLE);
+            })
+        };
+        filled?;
+        Ok(values?)
+    }
+
+    pub(crate) fn apply(&mut self, step: Step<'_>) -> mlua::Result<()> {
+        // SAFETY: the frame is the builder's, and the step outlives the call. After an error its message is on top.
+        unsafe {
+            let status = nuthatch_try(self.state, apply_step, ptr::from_ref(&step).cast());
+            if status == 0 {
+                return Ok(());
+            }
+            let is_text = ffi::lua_type(self.state, -1) == ffi::LUA_TSTRING;
+            let message = String::from_utf8_lossy(if is_text { bytes_at(self.state, -1) } else { b"error" });
+            Err(if status == ffi::LUA_ERRMEM {
+                Error::MemoryError(message.into_owned())
+            } else {
+                Error::runtime(message)
+            })
+        }
+    }
+}
+
+/// # Safety
+/// It runs in protected mode in a builder's frame, and the pointer is to a [`Step`].
+unsafe extern "C-unwind" fn apply_step(state: *mut lua_State, step: *const c_void) {
+    // SAFETY: the checks ensure space for one more value, and a table where the step needs it.
+    unsafe {
+        let expect_table = |depth: c_int| {
+            let index = ffi::lua_gettop(state) - depth;
+            assert!(
+                index > METATABLE && ffi::lua_type(state, index) == ffi::LUA_TTABLE,
+                "a decoder has pushed the table and its operands"
+            );
+        };
+        ffi::luaL_checkstack(state, 1, c"too many values".as_ptr());
+        match *step.cast::<Step<'_>>() {
+            Step::Nil => ffi::lua_pushnil(state),
+            Step::Null => ffi::lua_pushlightuserdata(state, ptr::null_mut()),
+            Step::Boolean(value) => ffi::lua_pushboolean(state, c_int::from(value)),
+            Step::Number(number) => ffi::lua_pushnumber(state, number),
+            Step::String(bytes) => push_bytes(state, bytes),
+            Step::Table => ffi::lua_createtable(state, 0, 0),
+            Step::SetMetatable => {
+                expect_table(0);
+                ffi::lua_pushvalue(state, METATABLE);
+                ffi::lua_setmetatable(state, -2);
+            }
+            Step::SetElement(position) => {
+                expect_table(1);
+                ffi::lua_rawseti_(state, -2, position);
+            }
+            Step::SetField => {
+                expect_table(2);
+                ffi::lua_rawset(state, -3);
+            }
+        }
     }
 }
 

@@ -3,22 +3,26 @@
 //! A zero byte ends the text, as it does for the library in C. Numbers that JSON does not have are read unless the settings
 //! refuse them. The place of an error counts from 1.
 
-use mlua::{Error, Lua, Result, Table, Value};
+use std::borrow::Cow;
+use std::ffi::c_int;
+
+use mlua::{Error, Lua, MultiValue};
 
 use super::{ARRAY_MARK, DEPTH_MAX, Settings, number};
 use crate::arguments::located;
 use crate::machine::protector;
+use crate::stack::{Builder, Step};
 
 /// A piece of the text.
 #[derive(Debug, PartialEq)]
-enum Token {
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
     Colon,
     Comma,
-    String(Vec<u8>),
+    String(Cow<'a, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -27,7 +31,7 @@ enum Token {
     Error(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     /// What it is called in errors.
     fn name(&self) -> &'static str {
         match self {
@@ -49,12 +53,26 @@ impl Token {
 
 /// A table that is being filled.
 enum Open {
-    Array(Table, usize),
-    Object(Table, Value),
+    /// With the position of its next element.
+    Array(c_int),
+    Object,
+}
+
+/// Why a text is not decoded.
+enum Undecodable {
+    /// The message gets the place in the script.
+    Invalid(String),
+    /// The interpreter refused a value.
+    Refused(Error),
+}
+
+impl From<Error> for Undecodable {
+    fn from(error: Error) -> Self {
+        Self::Refused(error)
+    }
 }
 
 struct Decoder<'a> {
-    lua: &'a Lua,
     settings: &'a Settings,
     text: &'a [u8],
     at: usize,
@@ -64,52 +82,58 @@ struct Decoder<'a> {
 }
 
 /// The value that a text says.
-pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> Result<Value> {
+pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<MultiValue> {
     if text.len() >= 2 && text[..2].contains(&0) {
         return Err(located(lua, "JSON parser does not support UTF-16 or UTF-32"));
     }
-    let mut decoder = Decoder { lua, settings, text, at: 0, place: 0, open: Vec::new() };
-    let token = decoder.token();
-    let value = decoder.whole(token)?;
-    let rest = decoder.token();
-    if rest == Token::End { Ok(value) } else { Err(decoder.unexpected("the end", &rest)) }
+    let mut array_mark = None;
+    if settings.mark_arrays.get() {
+        array_mark = Some(protector(lua)?.call(lua.create_table_from([(ARRAY_MARK, true)])?)?);
+    }
+    let mut decoder = Decoder { settings, text, at: 0, place: 0, open: Vec::new() };
+    let value = Builder::build(lua, array_mark, |builder| {
+        decoder.whole(builder)?;
+        let rest = decoder.token();
+        if rest == Token::End { Ok(()) } else { Err(decoder.unexpected("the end", &rest)) }
+    });
+    value.map_err(|error| match error {
+        Undecodable::Invalid(message) => located(lua, &message),
+        Undecodable::Refused(error) => error,
+    })
 }
 
-impl Decoder<'_> {
-    fn unexpected(&self, expected: &str, found: &Token) -> Error {
+impl<'a> Decoder<'a> {
+    fn unexpected(&self, expected: &str, found: &Token<'_>) -> Undecodable {
         let (found, place) = (found.name(), self.place + 1);
-        located(self.lua, &format!("Expected {expected} but found {found} at character {place}"))
+        Undecodable::Invalid(format!("Expected {expected} but found {found} at character {place}"))
     }
 
-    /// The value that begins with a token.
-    fn whole(&mut self, mut token: Token) -> Result<Value> {
+    /// Pushes the next value.
+    fn whole(&mut self, builder: &mut Builder) -> Result<(), Undecodable> {
+        let mut token = self.token();
         loop {
-            let mut value = match token {
-                Token::String(bytes) => Value::String(self.lua.create_string(bytes)?),
-                Token::Number(number) => Value::Number(number),
-                Token::Boolean(boolean) => Value::Boolean(boolean),
-                Token::Null => Value::NULL,
+            match token {
+                Token::String(bytes) => builder.apply(Step::String(&bytes))?,
+                Token::Number(number) => builder.apply(Step::Number(number))?,
+                Token::Boolean(boolean) => builder.apply(Step::Boolean(boolean))?,
+                Token::Null => builder.apply(Step::Null)?,
                 Token::ArrayBegin => {
-                    let table = self.descend()?;
-                    if self.settings.mark_arrays.get() {
-                        let meta = self.lua.create_table_from([(ARRAY_MARK, true)])?;
-                        table.set_metatable(Some(protector(self.lua)?.call(meta)?))?;
-                    }
+                    self.descend(builder)?;
+                    builder.apply(Step::SetMetatable)?;
                     token = self.token();
                     if token != Token::ArrayEnd {
-                        self.open.push(Open::Array(table, 1));
+                        self.open.push(Open::Array(1));
                         continue;
                     }
-                    Value::Table(table)
                 }
                 Token::ObjectBegin => {
-                    let table = self.descend()?;
+                    self.descend(builder)?;
                     token = self.token();
                     if token != Token::ObjectEnd {
-                        token = self.member(table, token)?;
+                        self.open.push(Open::Object);
+                        token = self.member(token, builder)?;
                         continue;
                     }
-                    Value::Table(table)
                 }
                 Token::ObjectEnd
                 | Token::ArrayEnd
@@ -117,75 +141,52 @@ impl Decoder<'_> {
                 | Token::Comma
                 | Token::End
                 | Token::Error(_) => return Err(self.unexpected("value", &token)),
-            };
+            }
             // Where it goes; a table that is complete by that goes into the one around it.
             token = loop {
-                let (end, expected) = match self.open.last() {
-                    None => return Ok(value),
-                    Some(Open::Array(..)) => (Token::ArrayEnd, "comma or array end"),
-                    Some(Open::Object(..)) => (Token::ObjectEnd, "comma or object end"),
+                let (end, expected) = match self.open.last_mut() {
+                    None => return Ok(()),
+                    Some(Open::Array(next)) => {
+                        builder.apply(Step::SetElement(*next))?;
+                        *next = next.saturating_add(1);
+                        (Token::ArrayEnd, "comma or array end")
+                    }
+                    Some(Open::Object) => {
+                        builder.apply(Step::SetField)?;
+                        (Token::ObjectEnd, "comma or object end")
+                    }
                 };
-                self.put(value)?;
                 let after = self.token();
                 if after == Token::Comma {
-                    break self.next_element()?;
+                    let first = self.token();
+                    break if end == Token::ObjectEnd { self.member(first, builder)? } else { first };
                 } else if after != end {
                     return Err(self.unexpected(expected, &after));
                 }
-                match self.open.pop() {
-                    Some(Open::Array(table, _) | Open::Object(table, _)) => value = Value::Table(table),
-                    None => return Ok(Value::Nil),
-                }
+                self.open.pop();
             };
         }
     }
 
-    /// Puts a value into the innermost table.
-    fn put(&mut self, value: Value) -> Result<()> {
-        match self.open.last_mut() {
-            Some(Open::Array(table, index)) => {
-                table.raw_set(*index, value)?;
-                *index += 1;
-            }
-            Some(Open::Object(table, key)) => table.raw_set(std::mem::replace(key, Value::Nil), value)?,
-            None => {}
-        }
-        Ok(())
-    }
-
-    /// The first token of the innermost table's next element, behind a comma.
-    fn next_element(&mut self) -> Result<Token> {
-        let token = self.token();
-        match self.open.pop() {
-            Some(Open::Object(table, _)) => self.member(table, token),
-            Some(open @ Open::Array(..)) => {
-                self.open.push(open);
-                Ok(token)
-            }
-            None => Ok(token),
-        }
-    }
-
-    /// Takes the key of a member and the colon; the first token of its value.
-    fn member(&mut self, table: Table, key: Token) -> Result<Token> {
+    /// Pushes the key of a member and takes the colon; the first token of its value.
+    fn member(&mut self, key: Token<'a>, builder: &mut Builder) -> Result<Token<'a>, Undecodable> {
         let Token::String(key) = key else { return Err(self.unexpected("object key string", &key)) };
-        let key = Value::String(self.lua.create_string(key)?);
+        builder.apply(Step::String(&key))?;
         let colon = self.token();
         if colon != Token::Colon {
             return Err(self.unexpected("colon", &colon));
         }
-        self.open.push(Open::Object(table, key));
         Ok(self.token())
     }
 
-    fn descend(&mut self) -> Result<Table> {
+    fn descend(&mut self, builder: &mut Builder) -> Result<(), Undecodable> {
         let depth = self.open.len() + 1;
         let most = usize::try_from(self.settings.decode_depth.get()).unwrap_or_default().min(DEPTH_MAX);
         if depth > most {
             let text = format!("Found too many nested data structures ({depth}) at character {}", self.at);
-            return Err(located(self.lua, &text));
+            return Err(Undecodable::Invalid(text));
         }
-        self.lua.create_table()
+        Ok(builder.apply(Step::Table)?)
     }
 
     /// The byte there; behind the end there are zeros.
@@ -193,12 +194,12 @@ impl Decoder<'_> {
         self.text.get(at).copied().unwrap_or(0)
     }
 
-    fn wrong(&mut self, what: &'static str) -> Token {
+    fn wrong(&mut self, what: &'static str) -> Token<'a> {
         self.place = self.at;
         Token::Error(what)
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> Token<'a> {
         while matches!(self.byte(self.at), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
         }
@@ -219,7 +220,7 @@ impl Decoder<'_> {
     }
 
     /// A number, or one of the words.
-    fn word(&mut self) -> Token {
+    fn word(&mut self) -> Token<'a> {
         let rest = self.text.get(self.at..).unwrap_or_default();
         let is_odd = is_odd_number(rest);
         match rest.first() {
@@ -243,7 +244,7 @@ impl Decoder<'_> {
         self.wrong("invalid token")
     }
 
-    fn number(&mut self) -> Token {
+    fn number(&mut self) -> Token<'a> {
         match number::read(&self.text[self.at..]) {
             Some((number, len)) => {
                 self.at += len;
@@ -253,9 +254,13 @@ impl Decoder<'_> {
         }
     }
 
-    fn string(&mut self) -> Token {
-        let mut bytes = Vec::new();
+    fn string(&mut self) -> Token<'a> {
         self.at += 1;
+        let rest = &self.text[self.at..];
+        let plain =
+            &rest[..rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0)).unwrap_or(rest.len())];
+        self.at += plain.len();
+        let mut bytes = Cow::Borrowed(plain);
         loop {
             match self.byte(self.at) {
                 b'"' => break,
@@ -263,21 +268,21 @@ impl Decoder<'_> {
                 b'\\' => match self.byte(self.at + 1) {
                     b'u' => match self.unicode() {
                         Some((character, len)) => {
-                            bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+                            bytes.to_mut().extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                             self.at += len;
                         }
                         None => return self.wrong("invalid unicode escape code"),
                     },
                     letter => match escaped(letter) {
                         Some(byte) => {
-                            bytes.push(byte);
+                            bytes.to_mut().push(byte);
                             self.at += 2;
                         }
                         None => return self.wrong("invalid escape code"),
                     },
                 },
                 byte => {
-                    bytes.push(byte);
+                    bytes.to_mut().push(byte);
                     self.at += 1;
                 }
             }

@@ -3,9 +3,12 @@
 //! Tables that are being read are kept on a stack of their own, so that how deep they are in each other is no matter of the
 //! thread's stack. Nothing is set aside for a length before its bytes are there.
 
-use mlua::{Error, Lua, Table, Value};
+use std::ffi::c_int;
+
+use mlua::{Error, Lua};
 
 use crate::arguments::located;
+use crate::stack::{Builder, Step};
 
 /// How many values are returned at once, as many as the stack of Lua holds.
 pub(super) const RESULTS_MAX: usize = 7900;
@@ -47,28 +50,27 @@ impl From<Error> for Unreadable {
     }
 }
 
-/// A table that is being read: what is still to come, and the key that has.
+/// A table that is being read, and how many elements or members are still to come.
 enum Open {
-    Array { table: Table, next: usize, left: usize },
-    Map { table: Table, key: Option<Value>, left: usize },
+    Array { next: c_int, left: usize },
+    Map { has_key: bool, left: usize },
 }
 
 /// What begins at a place.
-enum Piece {
-    Value(Value),
+enum Piece<'a> {
+    Value(Step<'a>),
     Array(usize),
     Map(usize),
 }
 
 /// A cursor over the string.
 pub(super) struct Reader<'a> {
-    lua: &'a Lua,
     bytes: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(lua: &'a Lua, bytes: &'a [u8]) -> Self {
-        Self { lua, bytes }
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes }
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -80,54 +82,26 @@ impl<'a> Reader<'a> {
         self.bytes.len()
     }
 
-    /// The next value, whole.
-    pub(super) fn value(&mut self) -> Result<Value, Unreadable> {
+    /// Pushes the next value, whole.
+    pub(super) fn value(&mut self, builder: &mut Builder) -> Result<(), Unreadable> {
         let mut open: Vec<Open> = Vec::new();
         loop {
-            let mut value = match self.piece()? {
-                Piece::Value(value) => value,
-                Piece::Array(0) | Piece::Map(0) => Value::Table(self.lua.create_table()?),
-                Piece::Array(left) => {
-                    open.push(Open::Array { table: self.begin(&open)?, next: 1, left });
-                    continue;
-                }
-                Piece::Map(left) => {
-                    open.push(Open::Map { table: self.begin(&open)?, key: None, left });
-                    continue;
-                }
+            let (step, begun) = match self.piece()? {
+                Piece::Value(step) => (step, None),
+                Piece::Array(0) | Piece::Map(0) => (Step::Table, None),
+                Piece::Array(left) => (Step::Table, Some(Open::Array { next: 1, left })),
+                Piece::Map(left) => (Step::Table, Some(Open::Map { has_key: false, left })),
             };
-            // Where it goes; a table that has all it should have goes into the one around it.
-            loop {
-                let table = match open.pop() {
-                    None => return Ok(value),
-                    Some(Open::Array { table, next, left }) => {
-                        table.raw_set(next, value)?;
-                        if left > 1 {
-                            open.push(Open::Array { table, next: next + 1, left: left - 1 });
-                            break;
-                        }
-                        table
-                    }
-                    Some(Open::Map { table, key: None, left }) => {
-                        open.push(Open::Map { table, key: Some(value), left });
-                        break;
-                    }
-                    Some(Open::Map { table, key: Some(key), left }) => {
-                        set(&table, key, value)?;
-                        if left > 1 {
-                            open.push(Open::Map { table, key: None, left: left - 1 });
-                            break;
-                        }
-                        table
-                    }
-                };
-                value = Value::Table(table);
+            builder.apply(step)?;
+            match begun {
+                Some(_) if open.len() >= DEPTH_MAX => return Err(Unreadable::TooMany),
+                Some(table) => open.push(table),
+                None => store(&mut open, builder)?,
+            }
+            if open.is_empty() {
+                return Ok(());
             }
         }
-    }
-
-    fn begin(&self, open: &[Open]) -> Result<Table, Unreadable> {
-        if open.len() >= DEPTH_MAX { Err(Unreadable::TooMany) } else { Ok(self.lua.create_table()?) }
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Unreadable> {
@@ -142,9 +116,8 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    fn string(&mut self, len: usize) -> Result<Piece, Unreadable> {
-        let bytes = self.take(len)?;
-        Ok(Piece::Value(Value::String(self.lua.create_string(bytes)?)))
+    fn string(&mut self, len: usize) -> Result<Piece<'a>, Unreadable> {
+        Ok(Piece::Value(Step::String(self.take(len)?)))
     }
 
     /// A length of two bytes or of four.
@@ -156,7 +129,7 @@ impl<'a> Reader<'a> {
         Ok(u32::from_be_bytes(self.array()?) as usize)
     }
 
-    fn piece(&mut self) -> Result<Piece, Unreadable> {
+    fn piece(&mut self) -> Result<Piece<'a>, Unreadable> {
         let [first] = self.array()?;
         let low = usize::from(first & 0x0f);
         let number = match first {
@@ -172,8 +145,8 @@ impl<'a> Reader<'a> {
             0xd3 => i64::from_be_bytes(self.array()?) as f64,
             0xca => f64::from(f32::from_be_bytes(self.array()?)),
             0xcb => f64::from_be_bytes(self.array()?),
-            0xc0 => return Ok(Piece::Value(Value::Nil)),
-            0xc2 | 0xc3 => return Ok(Piece::Value(Value::Boolean(first == 0xc3))),
+            0xc0 => return Ok(Piece::Value(Step::Nil)),
+            0xc2 | 0xc3 => return Ok(Piece::Value(Step::Boolean(first == 0xc3))),
             0xa0..=0xbf => return self.string(usize::from(first & 0x1f)),
             0xd9 => {
                 let [len] = self.array()?;
@@ -195,27 +168,33 @@ impl<'a> Reader<'a> {
             0xdf => return Ok(Piece::Map(self.long()?)),
             0xc1 | 0xc4..=0xc9 | 0xd4..=0xd8 => return Err(Unreadable::BadFormat),
         };
-        Ok(Piece::Value(Value::Number(number)))
+        Ok(Piece::Value(Step::Number(number)))
     }
 }
 
-/// Sets a member; what cannot be a key is refused as Lua refuses it where no script is in between: without a place.
-fn set(table: &Table, key: Value, value: Value) -> Result<(), Unreadable> {
-    match key {
-        Value::Nil => Err(Unreadable::Refused(Error::runtime("table index is nil"))),
-        Value::Number(number) if number.is_nan() => {
-            Err(Unreadable::Refused(Error::runtime("table index is NaN")))
+/// Stores the value on top in the innermost table. A table that is complete then goes into the one around it.
+fn store(open: &mut Vec<Open>, builder: &mut Builder) -> mlua::Result<()> {
+    while let Some(table) = open.last_mut() {
+        let left = match table {
+            Open::Array { next, left } => {
+                builder.apply(Step::SetElement(*next))?;
+                *next = next.saturating_add(1);
+                left
+            }
+            Open::Map { has_key, left } => {
+                *has_key = !*has_key;
+                if *has_key {
+                    break;
+                }
+                builder.apply(Step::SetField)?;
+                left
+            }
+        };
+        *left -= 1;
+        if *left > 0 {
+            break;
         }
-        Value::Boolean(_)
-        | Value::Integer(_)
-        | Value::Number(_)
-        | Value::String(_)
-        | Value::Table(_)
-        | Value::LightUserData(_)
-        | Value::Function(_)
-        | Value::Thread(_)
-        | Value::UserData(_)
-        | Value::Error(_)
-        | Value::Other(_) => Ok(table.raw_set(key, value)?),
+        open.pop();
     }
+    Ok(())
 }

@@ -194,11 +194,30 @@ fn a_script_near_the_limit_is_collected_as_it_allocates() {
 }
 
 #[test]
+fn short_strings_can_fill_the_heap_beside_garbage() {
+    let code = "local t = {} for i = 1, 60000 do t[i] = tostring(1e7 + i) end \
+                for i = 1, 100000 do local s = tostring(2e7 + i) end return #t";
+    Bench::with_limit(5200 << 10).check(code, ":60000");
+}
+
+#[test]
 fn a_table_that_cannot_grow_keeps_its_elements() {
     // The hash part is full. The array part that its integer keys move to fits, but a new hash part does not.
     let code = "local t = {} for i = 1, 2^15 - 2 do t[-i] = i end t[1], t[2] = 1, 2 \
         return {pcall(function() t.x = 1 end), t[1], t[2]}";
     Bench::with_limit(2400 << 10).check(code, "*3 $-1 :1 :2");
+}
+
+#[test]
+fn a_document_that_does_not_fit_fails_and_leaves_the_heap_usable() {
+    let bench = Bench::with_limit(4 << 20);
+    for decode in [
+        "cjson.decode('[' .. ('{},'):rep(2e5) .. '1]')",
+        "cmsgpack.unpack('\\221\\0\\3\\0\\0' .. ('\\128'):rep(2e5))",
+    ] {
+        bench.check_contains(decode, "lua-memory-limit");
+        bench.check("return #cjson.decode('[' .. ('{},'):rep(1e4) .. '1]')", ":10001");
+    }
 }
 
 #[test]
