@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use super::{CommandSpec, DataCommand, Flags, Handler, NodeCommand};
 use crate::resp::Args;
+use crate::resp::number::parse_integer;
 use bitflags::bitflags;
 
 bitflags! {
@@ -143,14 +144,15 @@ pub fn keys<'a>(spec: &CommandSpec, args: Args<'a>) -> Result<KeyPositions<'a>, 
         return Ok(KeyPositions { specs: &[], args, run });
     }
     // Broken specifications are found now, so that the iterator cannot fail half-way.
-    for key_spec in spec.keys {
-        let is_empty = Run::of(key_spec, args)?.is_empty();
+    let mut first = Run::EMPTY;
+    for key_spec in spec.keys.iter().rev() {
+        first = Run::of(key_spec, args)?;
         let is_counted = matches!(key_spec.find, FindKeys::KeyNum { .. });
-        if is_counted && is_empty && !spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
+        if is_counted && first.is_empty() && !spec.flags.contains(Flags::NO_MANDATORY_KEYS) {
             return Err(KeyError::InvalidArguments);
         }
     }
-    Ok(KeyPositions { specs: spec.keys, args, run: Run::EMPTY })
+    Ok(KeyPositions { specs: &spec.keys[1..], args, run: first })
 }
 
 /// What this request does to its key, where the specification says that it depends.
@@ -323,7 +325,11 @@ impl Run {
 }
 
 fn number(argument: &[u8]) -> Option<usize> {
-    std::str::from_utf8(argument).ok()?.parse().ok()
+    match parse_integer(argument) {
+        Some(number) => number.try_into().ok(),
+        // With a plus sign or leading zeros.
+        None => std::str::from_utf8(argument).ok()?.parse().ok(),
+    }
 }
 
 /// Where the search begins; nothing if its keyword is absent.

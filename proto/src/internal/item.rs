@@ -174,7 +174,7 @@ impl Operation {
     }
 
     /// The argument.
-    #[inline]
+    #[inline(always)]
     pub fn encode<'a>(&self, buffer: &'a mut [u8; Self::LEN_MAX]) -> &'a [u8] {
         let [expiry, create, recache] =
             [self.expiry, self.create, self.recache].map(|time| time.map(i64::cast_unsigned));

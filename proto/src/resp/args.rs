@@ -54,8 +54,9 @@ impl<'a> Args<'a> {
     }
 
     /// How long all of them are together.
+    #[inline]
     pub fn bytes(self) -> usize {
-        self.iter().map(<[u8]>::len).sum()
+        self.spans.iter().map(|span| span.len as usize).sum()
     }
 
     /// The arguments from that position on; none if it lies past the end.

@@ -290,7 +290,7 @@ impl<'a> ReplyWriter<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, kind: u8, number: i64) {
         // Small numbers are nearly all headers there are.
         match number {

@@ -1,12 +1,12 @@
 //! How a request begins. Most begin as the one before them did: the same command with as many arguments.
 //!
-//! All that stands before the second argument usually fits into sixteen bytes. Who remembers them can tell with one comparison
+//! All that stands before the second argument usually fits into 32 bytes. Who remembers them can tell with one or two comparisons
 //! that the next request begins alike, and reads on behind them ([`Decoder::decode_like`]).
 
 use super::whole::{Progress, arguments};
 use super::{Decoder, Limits, Span, place};
 
-/// The bytes that are remembered.
+/// The bytes that are compared at once.
 const LEN: usize = size_of::<u128>();
 
 /// The beginning of a request: how many arguments it has, and the first of them.
@@ -15,6 +15,8 @@ pub struct Head {
     bytes: u128,
     /// Of those bytes, the ones that count.
     mask: u128,
+    /// Its last bytes, if it is longer than the first.
+    end: u128,
     len: usize,
     /// The first argument, relative to the request.
     name: Span,
@@ -28,11 +30,12 @@ impl Head {
         let (name, others) = arguments.split_first()?;
         let name = Span { start: name.start.checked_sub(place(start))?, len: name.len };
         let len = name.start as usize + name.len as usize + 2;
-        if buffer.get(start) != Some(&b'*') || len > LEN {
+        if buffer.get(start) != Some(&b'*') || len > 2 * LEN {
             return None;
         }
-        let mask = u128::MAX >> (8 * (LEN - len));
-        Some(Self { bytes: first_bytes(buffer, start)? & mask, mask, len, name, others: others.len() })
+        let mask = u128::MAX >> (8 * LEN.saturating_sub(len));
+        let end = first_bytes(buffer, start + len.saturating_sub(LEN))?;
+        Some(Self { bytes: first_bytes(buffer, start)? & mask, mask, end, len, name, others: others.len() })
     }
 }
 
@@ -48,7 +51,8 @@ impl Decoder {
         limits: &Limits,
         spans: &mut Vec<Span>,
     ) -> Option<usize> {
-        let is_like = first_bytes(buffer, start)? & head.mask == head.bytes;
+        let is_like = first_bytes(buffer, start)? & head.mask == head.bytes
+            && (head.len <= LEN || first_bytes(buffer, start + head.len - LEN)? == head.end);
         if !is_like || !self.is_at_rest() || u32::try_from(buffer.len()).is_err() {
             return None;
         }
@@ -114,8 +118,16 @@ mod tests {
     }
 
     #[test]
+    fn a_long_name_is_compared_to_its_end() {
+        let request = |name: &str| format!("*2\r\n$11\r\n{name}\r\n$1\r\na\r\n");
+        let first = request("ZRANGESTORE");
+        assert_eq!(alike(&first.repeat(2)).0, Some(2 * first.len()));
+        assert_eq!(alike(&format!("{first}{}", request("ZRANGESTORF"))).0, None);
+    }
+
+    #[test]
     fn only_what_is_short_and_no_line_has_a_head() {
-        for text in ["GET a\r\n", "*1\r\n$12\r\nINCRBYFLOATX\r\n", "\r\n"] {
+        for text in ["GET a\r\n", "*1\r\n$22\r\nINCRBYFLOATINCRBYFLOAT\r\n", "\r\n"] {
             let mut buffer = text.as_bytes().to_vec();
             let (_, spans) = decoded(&mut buffer, 0);
             assert_eq!(Head::of(&buffer, 0, &spans), None, "{text:?}");

@@ -123,6 +123,8 @@ fn prefetch_entry(data: &SlotData, hash: u64) {
     if let Some(address) = data.entry_address(hash) {
         prefetch::line(address);
         prefetch::line(address.wrapping_add(64));
+        // An entry begins anywhere in a line, so its first 128 bytes take up to three.
+        prefetch::line(address.wrapping_add(127));
     }
 }
 

@@ -364,7 +364,8 @@ impl Entry {
         unsafe { slice::from_raw_parts(self.at(shape.key_at()), shape.key_len) }
     }
 
-    #[inline]
+    /// Inlined, because most callers use only a part of it.
+    #[inline(always)]
     pub(crate) fn value(&self) -> ValueRef<'_> {
         let shape = self.shape();
         let string = |stored| match self.encoding() {
@@ -427,7 +428,7 @@ impl Entry {
     }
 
     /// `None` for a module type.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn kind(&self) -> Option<Kind> {
         match self.value() {
             ValueRef::String(_) => Some(Kind::String),

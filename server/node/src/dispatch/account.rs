@@ -110,7 +110,7 @@ impl Account<'_> {
     }
 
     /// Counts a client's command by its reply. Its duration is counted with its [`Span`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn finish(&mut self, Command { spec, args, .. }: Command<'_>, flow: Flow, reply: &[u8]) {
         self.session.last_command = counters::place(spec);
         if flow == Flow::Retry || (flow == Flow::Suspended && matches!(spec.handler, Handler::Script(_))) {
@@ -147,7 +147,7 @@ impl Account<'_> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn count_call(&mut self, spec: &CommandSpec, reply: &[u8]) {
         if self.env.view.is_some() && is_redirection(reply) {
             let is_result = std::mem::take(&mut self.tally.is_script_error)

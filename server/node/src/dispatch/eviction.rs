@@ -53,7 +53,7 @@ pub(super) const FREED_AT_ONCE: usize = 64;
 /// How many keys that command has to evict at most.
 fn share(args: Args<'_>) -> usize {
     let least = if nuthatch_engine::snapshot_bytes() == 0 { SHARE } else { SNAPSHOT_SHARE };
-    least + args.iter().map(<[u8]>::len).sum::<usize>() / BYTES_PER_KEY
+    least + args.bytes() / BYTES_PER_KEY
 }
 
 /// Makes room for a request that adds data to a database.

@@ -18,7 +18,7 @@ pub(super) fn check_epoch(session: &mut Session, ledger: &Ledger) {
 }
 
 /// Precedes a request's effects. Returns whether it is stamped.
-#[inline]
+#[inline(always)]
 pub(super) fn begin(thread: &Thread, session: &Session) -> bool {
     let Some(attempt) = session.forwarded.stamped.active() else { return false };
     thread.tap.set_running(Some(attempt.recorder.started()));
