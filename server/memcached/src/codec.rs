@@ -2,7 +2,7 @@
 
 use memchr::memchr;
 
-use crate::queue::Queue;
+use crate::queue::{Action, Queue};
 use crate::reply::Replies;
 use crate::request::{Login, Position, Requests, Session};
 use crate::stats::Host;
@@ -133,7 +133,12 @@ impl Codec {
 
     /// Appends the client's replies for the next bytes from the server. Call it after [`Self::read_requests`] too, without bytes:
     /// some requests need no server.
+    #[inline]
     pub fn write_replies(&mut self, resp: &[u8], host: &dyn Host, out: &mut Vec<u8>) {
-        self.replies.write(resp, &mut self.session, host, out);
+        let is_next_local =
+            self.session.queue.first().is_some_and(|(entry, _)| matches!(entry.action, Action::Local(_)));
+        if !resp.is_empty() || is_next_local {
+            self.replies.write(resp, &mut self.session, host, out);
+        }
     }
 }

@@ -159,9 +159,11 @@ impl Queue {
         self.answered += 1;
         if self.answered == self.entries.len() {
             self.entries.clear();
-            self.entries.shrink_to(ENTRIES_KEPT);
             self.echoes.clear();
-            self.echoes.shrink_to(ECHOES_KEPT);
+            if self.entries.capacity() > ENTRIES_KEPT || self.echoes.capacity() > ECHOES_KEPT {
+                self.entries.shrink_to(ENTRIES_KEPT);
+                self.echoes.shrink_to(ECHOES_KEPT);
+            }
             self.answered = 0;
             self.echoed = 0;
             self.bytes = 0;

@@ -74,7 +74,9 @@ impl Replies {
     ) {
         loop {
             let (data, rest) = resp.split_at(self.copied.min(resp.len()));
-            out.extend_from_slice(data);
+            if !data.is_empty() {
+                out.extend_from_slice(data);
+            }
             self.copied -= data.len();
             let skipped = self.skipped.min(rest.len());
             self.skipped -= skipped;
@@ -84,7 +86,7 @@ impl Replies {
             }
             self.answer_local(session, host, out);
             let Some((&first, rest)) = resp.split_first() else { return };
-            let is_get = session.queue.first().is_some_and(|(entry, _)| entry.action == Action::Get);
+            let is_get = session.queue.first().is_some_and(|(entry, _)| matches!(entry.action, Action::Get));
             let prefix = if is_get { Header::LEN } else { Report::LEN };
             if self.incomplete.is_empty()
                 && let Some((head, len)) = Head::parse(resp, prefix)
@@ -120,7 +122,7 @@ impl Replies {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn answer(&mut self, head: Head<'_>, session: &mut Session, host: &dyn Host, out: &mut Vec<u8>) {
         let data_len = if let Head::Bulk(_, len) = head { len } else { 0 };
         let rest = if let Head::Bulk(..) = head { data_len + "\r\n".len() } else { 0 };
@@ -133,7 +135,7 @@ impl Replies {
             return;
         };
         let report = match head {
-            Head::Bulk(start, _) if entry.action == Action::Get => Header::split(start)
+            Head::Bulk(start, _) if matches!(entry.action, Action::Get) => Header::split(start)
                 .map(|(header, _)| Report { header, size: data_len as u64, ..Report::default() }),
             Head::Bulk(start, _) => Report::decode(start),
             Head::Ok | Head::Null | Head::Integer(_) | Head::Error(_) => None,
@@ -141,7 +143,7 @@ impl Replies {
         let answer = match (&report, head) {
             (Some(report), _) => Answer::Item(report, data_len),
             (None, Head::Error(text)) => interpret_error(entry.action, text, host),
-            _ if entry.action == Action::Oversized => Answer::Error(Error::TooLarge),
+            _ if matches!(entry.action, Action::Oversized) => Answer::Error(Error::TooLarge),
             (None, Head::Ok) => Answer::Status(Status::Done),
             (None, Head::Null | Head::Bulk(..)) => Answer::Status(Status::Missing),
             (None, Head::Integer(number)) => match Status::ALL.get(number as usize) {
@@ -156,16 +158,16 @@ impl Replies {
             self.copied = if let Style::Binary { .. } = entry.style { data_len } else { rest };
         }
         self.skipped = rest - self.copied;
-        if entry.action == Action::Login && answer == Answer::Status(Status::Done) {
+        if matches!(entry.action, Action::Login) && answer == Answer::Status(Status::Done) {
             session.login = Login::Settled;
-        } else if entry.action == Action::Login && session.login == Login::Presumed {
+        } else if matches!(entry.action, Action::Login) && session.login == Login::Presumed {
             session.position = Position::Closed;
         }
         session.queue.pop();
     }
 
     /// Writes a reply up to its data. Returns whether the item's data follows.
-    #[inline]
+    #[inline(always)]
     fn render(
         &mut self,
         entry: Entry,

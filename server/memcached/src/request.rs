@@ -7,7 +7,7 @@ use nuthatch_proto::splitmix;
 
 use crate::queue::{Action, Error, Local, Queue, Style};
 use crate::stats::{Host, StatsGroup};
-use crate::words::{Words, put_number};
+use crate::words::{Words, put_length};
 
 /// The longest key.
 pub const KEY_MAX: usize = 250;
@@ -93,19 +93,20 @@ pub(crate) struct Requests<'a> {
 }
 
 impl Requests<'_> {
-    #[inline]
+    /// Inlined, so that only the tail is copied by a call.
+    #[inline(always)]
     fn bulk(&mut self, head: &[u8], tail: &[u8]) {
-        put_number(self.resp, b"$", head.len() + tail.len());
-        for part in [b"\r\n", head, tail, b"\r\n"] {
-            self.resp.extend_from_slice(part);
-        }
+        put_length(self.resp, head.len() + tail.len());
+        self.resp.extend_from_slice(head);
+        self.resp.extend_from_slice(tail);
+        self.resp.extend_from_slice(b"\r\n");
     }
 
     #[inline]
     pub(crate) fn get(&mut self, key: &[u8], style: Style, echo: &[u8]) {
         if !self.session.is_abandoned {
             self.resp.extend_from_slice(b"*2\r\n$3\r\nGET\r\n");
-            self.bulk(key, b"");
+            self.bulk(b"", key);
             self.session.queue.push(Action::Get, style, echo, 0);
         }
     }
@@ -124,7 +125,7 @@ impl Requests<'_> {
         }
     }
 
-    #[inline]
+    #[inline(never)]
     fn encode_item(&mut self, request: &ItemRequest<'_>) {
         let flags = request.flags;
         let header = match request.token {
@@ -135,15 +136,15 @@ impl Requests<'_> {
             }
         };
         let command = request.operation.command();
-        self.resp.extend_from_slice(if command == DataCommand::McWrite {
-            b"*4\r\n$8\r\nMC.WRITE\r\n"
+        if command == DataCommand::McWrite {
+            self.resp.extend_from_slice(b"*4\r\n$8\r\nMC.WRITE\r\n");
         } else if command == DataCommand::McUpdate {
-            b"*4\r\n$9\r\nMC.UPDATE\r\n"
+            self.resp.extend_from_slice(b"*4\r\n$9\r\nMC.UPDATE\r\n");
         } else {
-            b"*4\r\n$7\r\nMC.READ\r\n"
-        });
-        self.bulk(request.key, b"");
-        self.bulk(request.operation.encode(&mut [0; Operation::LEN_MAX]), b"");
+            self.resp.extend_from_slice(b"*4\r\n$7\r\nMC.READ\r\n");
+        }
+        self.bulk(b"", request.key);
+        self.bulk(b"", request.operation.encode(&mut [0; Operation::LEN_MAX]));
         self.bulk(&header.encode(), request.data);
     }
 

@@ -119,7 +119,7 @@ fn retrieve(command: &[u8], mut words: Words<'_>, requests: &mut Requests<'_>) {
     if has_long_key || words.0.iter().all(|&byte| byte == b' ') {
         return requests.fail(&BAD_FORMAT, PLAIN);
     }
-    for key in words {
+    while let Some(key) = words.next_key() {
         retrieve_key(key, command.ends_with(b"s"), expiry, requests);
     }
     requests.done(Style::End);
@@ -150,7 +150,7 @@ fn store(
     rest: &[u8],
     requests: &mut Requests<'_>,
 ) -> Option<usize> {
-    let fields = (words.next(), words.next(), words.next(), words.next().and_then(words::data_len));
+    let fields = (words.next_key(), words.next(), words.next(), words.next().and_then(words::data_len));
     let (Some(key), Some(flags), Some(expiry), Some(len)) = fields else {
         requests.fail(&BAD_FORMAT, PLAIN);
         return Some(0);
@@ -306,7 +306,7 @@ fn other(command: &[u8], mut words: Words<'_>, requests: &mut Requests<'_>) {
 
 /// `delete`, `touch`, `incr` and `decr`.
 fn change(kind: Kind, mut words: Words<'_>, success: &'static &'static str, requests: &mut Requests<'_>) {
-    let Some(key) = words.next() else { return requests.fail(&BAD_FORMAT, PLAIN) };
+    let Some(key) = words.next_key() else { return requests.fail(&BAD_FORMAT, PLAIN) };
     let style = style(words.clone(), success);
     let argument = words.next();
     let mut request = ItemRequest::new(kind, key);
@@ -372,7 +372,8 @@ pub(crate) fn write_line(action: Action, success: &str, answer: Answer<'_>, out:
             "END"
         }
     };
-    put_line(out, &[text.as_bytes()]);
+    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
 /// The line before an item's data.

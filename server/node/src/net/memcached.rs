@@ -373,7 +373,9 @@ impl Translator {
             }
         }
         out.clear();
-        out.shrink_to(2 * WRITE_MAX);
+        if out.capacity() > 2 * WRITE_MAX {
+            out.shrink_to(2 * WRITE_MAX);
+        }
     }
 
     /// How many bytes a write has sent. `None` if the client is gone: its replies are then dropped, and its writes still run.
