@@ -103,10 +103,6 @@ pub struct Node {
     /// The scripts that are known.
     pub(crate) scripts: Scripts,
     pub(crate) shared: shared::SharedConfig,
-    /// Tells the commands that wait for a script or a slow command that one has released its slots.
-    pub(crate) released: tokio::sync::Notify,
-    /// Each command that waits for a slot or for the global lock holds a clone.
-    pub(crate) conflicts: Arc<()>,
     /// Those of `FT.AGGREGATE`.
     pub(crate) cursors: search::OpenCursors,
     /// The code of the function libraries.
@@ -185,8 +181,6 @@ impl Node {
             startup_memory,
             scripts: Scripts::default(),
             shared: shared::SharedConfig::default(),
-            released: tokio::sync::Notify::new(),
-            conflicts: Arc::default(),
             cursors: search::OpenCursors::default(),
             libraries: Mutex::default(),
             library_records: 0.into(),

@@ -12,17 +12,20 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use nuthatch_slab::SLAB;
 use parking_lot::Mutex;
 
 use super::entry::Entry;
 use super::table::Table;
-use crate::base::work;
+use crate::base::{prefetch, work};
 
 /// What is dropped at once: as many allocations.
 const AT_ONCE: usize = 64;
 /// From this length of the queue on, each addition frees [`PAID`] allocations.
 const PAYING_FROM: usize = 4096;
 const PAID: usize = 128;
+/// How many keys are prefetched. The headers of all slabs compete for the same few cache lines.
+const PREFETCHED: usize = 6;
 
 /// What is to be freed.
 enum Garbage {
@@ -32,6 +35,23 @@ enum Garbage {
     Table(Table),
     /// The keys of slots.
     Keys(Box<dyn Iterator<Item = Entry> + Send>),
+}
+
+impl Garbage {
+    /// Prefetches each entry, and the header of its slab, which is otherwise read under a lock that writers need.
+    fn keys(mut entries: impl Iterator<Item = Entry> + Send + 'static) -> Self {
+        let mut next = VecDeque::with_capacity(PREFETCHED);
+        Self::Keys(Box::new(std::iter::from_fn(move || {
+            while next.len() < PREFETCHED
+                && let Some(entry) = entries.next()
+            {
+                prefetch::line(entry.address());
+                prefetch::line(entry.address().map_addr(|address| address - address % SLAB));
+                next.push_back(entry);
+            }
+            next.pop_front()
+        })))
+    }
 }
 
 /// What waited to be freed at some moment: it is paid when as much has been freed since.
@@ -66,7 +86,7 @@ impl Reclaim {
         if keys <= AT_ONCE {
             entries.for_each(|entry| self.entry(entry));
         } else {
-            self.add(Garbage::Keys(Box::new(entries)), keys);
+            self.add(Garbage::keys(entries), keys);
         }
     }
 
@@ -129,7 +149,7 @@ impl Reclaim {
                 self.count(entry);
                 (freed + rest, None)
             }
-            Garbage::Table(table) => self.free_some(Garbage::Keys(Box::new(table.into_entries())), budget),
+            Garbage::Table(table) => self.free_some(Garbage::keys(table.into_entries()), budget),
             Garbage::Keys(mut keys) => {
                 let mut freed = 0;
                 while freed < budget {

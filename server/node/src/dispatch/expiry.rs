@@ -4,7 +4,6 @@
 //! anybody. What is due and what was not done is the engine's to know.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use crate::ops::indexes;
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
 use crate::sys::memory::{self, BUDGET};
+use crate::sys::workers::{DeferredRequest, RELEASED};
 use crate::sys::{allocator, clock, headroom, timer};
 use crate::telemetry::events::{Event, Sample};
 use crate::telemetry::stalls::{Cause, Detector, ThreadKind, Timer};
@@ -58,8 +58,8 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
             let due = timer::next(if has_little_to_do { REPLICA_EVERY } else { EXPIRE_EVERY });
             if thread.expiry_skipped.get().is_some_and(|time| time.elapsed() < 2 * EXPIRE_EVERY) {
                 // The slot may be free only in the pause after a slow command.
-                let _counted = Arc::clone(&thread.node.conflicts);
-                let _ = timeout_at(due, thread.node.released.notified()).await;
+                let _counted = DeferredRequest::new();
+                let _ = timeout_at(due, RELEASED.notified()).await;
             } else {
                 sleep_until(due).await;
             }

@@ -175,7 +175,7 @@ impl Batch<'_> {
                 let began = self.tally.started;
                 self.account().span(span, window, buffer);
                 span = Span { first: run + 1, counted: 0 };
-                if wait::yield_to_deferred(&self.env.thread.node, began) {
+                if wait::yield_to_deferred(began) {
                     self.tally.started = clock::since_epoch();
                 }
             }
@@ -233,7 +233,7 @@ impl Batch<'_> {
                 args,
                 account::since(self.tally.started),
             );
-            wait::yield_to_deferred(&self.env.thread.node, began);
+            wait::yield_to_deferred(began);
         }
         match flow {
             Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(Box::new(self.defer(args))),

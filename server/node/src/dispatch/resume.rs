@@ -6,7 +6,6 @@
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::Waker;
 
 use nuthatch_budget::{Admission, Lane};
@@ -29,6 +28,7 @@ use crate::clients::monitors::Sender;
 use crate::state::deferral::Flow;
 use crate::state::queue::NO_SLOT;
 use crate::sys::memory::BUDGET;
+use crate::sys::workers::{DeferredRequest, RELEASED};
 use crate::sys::{clock, headroom};
 
 impl Batch<'_> {
@@ -177,10 +177,10 @@ pub(crate) async fn run(thread: Rc<Thread>) {
             thread.suspended.added.notified().await;
         }
         yield_now().await;
-        let mut released = pin!(thread.node.released.notified());
+        let mut released = pin!(RELEASED.notified());
         released.as_mut().enable();
         if !run_round(&thread) && !thread.suspended.jobs.borrow().is_empty() {
-            let _counted = Arc::clone(&thread.node.conflicts);
+            let _counted = DeferredRequest::new();
             tokio::select! {
                 () = released => {}
                 () = thread.suspended.added.notified() => {}

@@ -34,6 +34,7 @@ use crate::clients::monitors::Sender;
 use crate::state::deferral::{Blocker, Condition, Flow};
 use crate::state::session::Session;
 use crate::sys::headroom::OnShortage;
+use crate::sys::workers::RELEASED;
 use crate::sys::{allocator, headroom};
 use crate::telemetry::slowlog::abridged;
 
@@ -134,7 +135,7 @@ impl Batch<'_> {
             .end_reservation(&mut self.engine.context(thread, self.env.now), &mut runner.reservation);
         thread.runners.put(runner, node);
         if was_wanted {
-            node.released.notify_waiters();
+            RELEASED.notify_waiters();
         }
         if node.effects.is_closed() { Flow::Close } else { flow }
     }

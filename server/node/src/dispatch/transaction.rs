@@ -39,6 +39,7 @@ use crate::state::deferral::{Condition, Flow};
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::{Replies, Session};
 use crate::sys::headroom::{OnShortage, RequestMemory};
+use crate::sys::workers::RELEASED;
 use crate::sys::{clock, headroom};
 
 const EXEC_ABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -190,7 +191,7 @@ impl<'a> Batch<'a> {
             Locks::Held(transaction) => transaction.end(cx),
             Locks::Reserved(mut reservation) => {
                 if thread.node.engine.end_reservation(cx, &mut reservation) {
-                    thread.node.released.notify_waiters();
+                    RELEASED.notify_waiters();
                 }
                 thread.reservation.set(Some(reservation));
             }

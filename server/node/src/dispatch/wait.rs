@@ -1,7 +1,6 @@
 //! Waits for the scripts and slow commands of other clients.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_config::Settings;
@@ -10,9 +9,9 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::thread::Thread;
-use crate::state::Node;
 use crate::state::deferral::Blocker;
 use crate::sys::clock;
+use crate::sys::workers::{DeferredRequest, RELEASED, pause_for_deferred};
 use crate::telemetry::stalls::{Cause, Timer};
 
 /// How often a wait checks what nothing announces, such as a script becoming busy.
@@ -48,17 +47,15 @@ pub(super) fn wait_for_turn<'a>(
     }
 }
 
-/// Pauses after a slow command for which requests may be deferred. A series of such commands would starve them otherwise, because
-/// they do not queue at the slot's lock. Returns whether it has paused.
+/// Pauses after a slow command for which requests may be deferred. Returns whether it has paused.
 #[inline]
-pub(super) fn yield_to_deferred(node: &Node, began: Duration) -> bool {
-    if Arc::strong_count(&node.conflicts) == 1 {
+pub(super) fn yield_to_deferred(began: Duration) -> bool {
+    if !DeferredRequest::exists() {
         return false;
     }
     let took = clock::since_epoch().saturating_sub(began);
     if took >= SLOW {
-        node.released.notify_waiters();
-        std::thread::sleep(YIELD_MAX.min(took / 8));
+        pause_for_deferred(YIELD_MAX.min(took / 8));
     }
     took >= SLOW
 }
@@ -66,14 +63,14 @@ pub(super) fn yield_to_deferred(node: &Node, began: Duration) -> bool {
 /// Waits until other clients' scripts and slow commands are out of the way; `false` if a script has become busy first.
 pub(crate) async fn wait_for_scripts(thread: &Thread, blocker: Blocker) -> bool {
     let node = &thread.node;
-    let _counted = Arc::clone(&node.conflicts);
+    let _counted = DeferredRequest::new();
     let began = clock::monotonic();
     if let Blocker::Conflict(Conflict::SUSPENDED) = blocker {
         // Another thread may be waiting for the global lock, and every attempt fails at once until it is done.
         yield_now().await;
     }
     loop {
-        let mut released = pin!(node.released.notified());
+        let mut released = pin!(RELEASED.notified());
         released.as_mut().enable();
         let lasts = match blocker {
             Blocker::Conflict(conflict) => node.engine.is_in_conflict(conflict),

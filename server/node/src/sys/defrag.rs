@@ -18,6 +18,7 @@ use nuthatch_slab::{Drain, Draining, SLAB};
 use parking_lot::Mutex;
 
 use super::slabs::{self, SLABS};
+use super::workers::yield_to_requests;
 use super::{allocator, clock, memory};
 
 /// A cycle goes on to the next walk if more than this part of its slabs is left. Threads' caches alone may keep many.
@@ -270,6 +271,7 @@ impl Cycle {
     fn work(&mut self, engine: &Engine, settings: &DefragSettings, is_thorough: bool) {
         let began = clock::monotonic();
         while self.walk != Walk::Done && began.elapsed() < settings.slice {
+            yield_to_requests();
             let walk = self.walk;
             self.walk = match walk {
                 Walk::Slabs if self.move_entries(engine) => Walk::Slabs,

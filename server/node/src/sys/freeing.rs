@@ -22,6 +22,7 @@ use nuthatch_engine::Engine;
 use super::full_memory::FullMemory;
 use super::memory::BUDGET;
 use super::reclaim::{Control, PERIOD, Reclaimer};
+use super::workers::yield_to_requests;
 use super::{allocator, clock, slabs};
 
 /// How many allocations it frees at once.
@@ -129,11 +130,10 @@ impl Garbage {
             let piece = engine.reclaim(PIECE);
             self.freed += piece;
             // What they leave behind is in no hurry, and the kernel lets who wants this core wait for milliseconds.
-            if slots_move && piece > 0 {
-                match self.freed < RESTING_MAX {
-                    true => thread::sleep(REST),
-                    false => thread::yield_now(),
-                }
+            if slots_move && piece > 0 && self.freed < RESTING_MAX {
+                thread::sleep(REST);
+            } else if piece > 0 {
+                yield_to_requests();
             }
             if piece < PIECE {
                 break;
