@@ -33,8 +33,8 @@ pub(super) struct Client {
     channels: Channels<Entry>,
     /// The one that the routes were made of.
     topology: Arc<Topology>,
-    /// With the number of its first request.
-    round: Option<(Exchange<Keyed<Entry>>, usize)>,
+    /// With the number of its first request, and how many parts have ended.
+    round: Option<(Exchange<Keyed<Entry>>, usize, usize)>,
     last_reply: Option<usize>,
 }
 
@@ -275,18 +275,20 @@ impl Entries {
         client.channels.begin_round(false);
         let job = Keyed::new(parts, KeyedKind::Plain, true, &mut client.channels);
         let waits = (kinds[0] == Kind::Pop).then_some(Waits::ForKeys);
-        client.round = Some((Exchange::new(job, &client.channels.host, waits), first));
+        client.round = Some((Exchange::new(job, &client.channels.host, waits), first, 0));
     }
 
     /// Returns whether the client stays connected.
     fn step_round(&mut self, client: &mut Client) -> Result<bool, String> {
-        while let Some((exchange, first)) = &mut client.round {
+        while let Some((exchange, first, ended)) = &mut client.round {
             match exchange.step(&mut client.channels, Caller::PRESENT) {
                 Ok(Step::Ended(count)) => {
                     let parts = &exchange.job.parts;
-                    let reply =
-                        client.channels.kept.get(parts.all[count - 1].reply.clone()).unwrap_or_default();
-                    self.check(*first + count - 1, parts.attempts[count - 1], reply, &mut client.last_reply)?;
+                    for index in std::mem::replace(ended, count)..count {
+                        let reply =
+                            client.channels.kept.get(parts.all[index].reply.clone()).unwrap_or_default();
+                        self.check(*first + index, parts.attempts[index], reply, &mut client.last_reply)?;
+                    }
                 }
                 Ok(Step::Done) => client.round = None,
                 Ok(Step::WatchLost) => return Err("a watch is lost that nobody has set".to_owned()),

@@ -94,8 +94,8 @@ impl Batch<'_> {
         let (mut applied, mut replies) = (Applied::default(), Vec::new());
         loop {
             let (limits, engine, db) = (self.limits(), &self.env.thread.node.engine, self.session.db);
-            let filled =
-                window.fill(buffer, *start, decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
+            let filled = window
+                .fill(buffer, *start, decoder, &limits, |slot, key| Some(engine.prefetch(db, slot, key)));
             prefetch(self.env.thread, db, buffer, window);
             for request in window.requests() {
                 let args = window.args(buffer, request);

@@ -4,6 +4,7 @@
 
 pub(crate) mod outcome;
 pub(crate) mod owner;
+pub(super) mod plain;
 mod shared;
 pub(super) mod split;
 mod target;
@@ -45,10 +46,19 @@ pub(super) fn has_round(session: &Session) -> bool {
     session.proxy.as_ref().is_some_and(|proxy| !proxy.round.requests.is_empty())
 }
 
+/// Whether a request may follow those of the round.
+#[inline]
+fn has_capacity(round: &Round) -> bool {
+    let is_shareable = |last: &Request| matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_));
+    round.requests.last().is_none_or(is_shareable)
+        && round.parts.all.len() < PARTS_MAX
+        && round.shared.is_empty()
+}
+
 /// Whether the command has to wait for the replies to the client's earlier ones.
 pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, command: Command<'_>) -> bool {
     let Some(Proxy { round, has_read_messages, .. }) = session.proxy.as_deref() else { return false };
-    let Some(last) = round.requests.last() else {
+    if round.requests.is_empty() {
         // Otherwise UNSUBSCRIBE would drop a message that was counted, and PING would overtake it.
         return session.client.is_subscribed()
             && !has_read_messages
@@ -59,12 +69,8 @@ pub(super) fn must_wait(env: &Env<'_>, session: &Session, settings: &Settings, c
             )
             && env.thread.routes().sole_primary.is_some()
             && matches!(target(env, session, settings, command), Ok(Target::Local));
-    };
-    if !matches!(last.kind, Kind::Plain | Kind::Split(..) | Kind::Publish(_))
-        || round.parts.all.len() >= PARTS_MAX
-        || !round.shared.is_empty()
-        || shared::has_changes(session.multi.queue.as_deref(), command)
-    {
+    }
+    if !has_capacity(round) || shared::has_changes(session.multi.queue.as_deref(), command) {
         return true;
     }
     match target(env, session, settings, command) {
@@ -219,6 +225,7 @@ struct Parts<'a> {
 }
 
 impl Parts<'_> {
+    #[inline]
     fn add(&mut self, slot: Slot, writes: bool, skipped: usize, write: impl FnOnce(&mut Round)) {
         let start = self.round.parts.bytes.len();
         if self.caching {

@@ -23,7 +23,7 @@ impl Batch<'_> {
         replies: &mut Vec<u8>,
     ) -> Option<(Turn, Vec<u8>)> {
         let (engine, db, limits) = (&self.env.thread.node.engine, self.session.db, self.limits());
-        window.fill(buffer, 0, decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
+        window.fill(buffer, 0, decoder, &limits, |slot, key| Some(engine.prefetch(db, slot, key)));
         window.requests().first()?;
 
         let (request, mut start) = (SharedRequest::new(mem::take(buffer)), 0);

@@ -71,16 +71,18 @@ impl Batch<'_> {
             let limits = self.limits();
             let engine = &self.env.thread.node.engine;
             let db = self.session.db;
-            let filled =
-                window.fill(buffer, *start, decoder, &limits, |slot, key| engine.prefetch(db, slot, key));
+            // A client of the proxy port uses no key here.
+            let is_local = self.session.proxy.is_none();
+            let filled = window.fill(buffer, *start, decoder, &limits, |slot, key| {
+                is_local.then(|| engine.prefetch(db, slot, key))
+            });
             self.env.thread.counters.requests.add(window.requests().len() as u64);
-            // A client of the proxy port reads no key here.
-            if self.session.proxy.is_none() {
+            if is_local {
                 prefetch(self.env.thread, db, buffer, window);
-            }
-            let effects = &self.env.thread.node.effects;
-            if effects.is_recorded() {
-                effects.log.look_ahead(window.requests().iter().map(|request| request.slot));
+                let effects = &self.env.thread.node.effects;
+                if effects.is_recorded() {
+                    effects.log.look_ahead(window.requests().iter().map(|request| request.slot));
+                }
             }
             if let Some(turn) = self.run_window(buffer, start, window, replies) {
                 break turn;
@@ -159,6 +161,11 @@ impl Batch<'_> {
                     {
                         request::run_fast(self, command, data, replies)
                     }
+                    (Some(command), Some(_))
+                        if is_short && self.forward_fast(command, request, buffer, begin) =>
+                    {
+                        Flow::Done
+                    }
                     _ if is_short => self.run_one(request, args, replies),
                     _ => self.run_long(request, args, replies),
                 };
@@ -201,6 +208,25 @@ impl Batch<'_> {
         }
         self.account().span(span, window, buffer);
         None
+    }
+
+    /// Forwards a short, plain request as it came, if that is all that the phases would do. Returns whether it has.
+    #[inline(never)]
+    fn forward_fast(
+        &mut self,
+        command: Command<'_>,
+        request: &Request,
+        buffer: &[u8],
+        position: usize,
+    ) -> bool {
+        if let Some(slot) = forward::plain::slot(&self.env, self.session, &self.engine.settings, command)
+            && let Some(encoding) = request.encoding(buffer)
+            && authorize::passes(&self.env, self.session, command)
+        {
+            forward::plain::add(self.session, command.spec, slot, encoding, position);
+            return true;
+        }
+        false
     }
 
     /// Runs a request that was held back, or that has to be routed again.

@@ -24,6 +24,9 @@ const WINDOW_KEYS: usize = 256;
 /// The most keys of one request that are prefetched.
 const REQUEST_KEYS: usize = 4096;
 
+/// The same for a script. Job queues declare a dozen keys, most of which are always cached or never used.
+const SCRIPT_KEYS: usize = 4;
+
 /// The window's memory is given back beyond this many arguments.
 const SPANS_KEPT: usize = 4096;
 
@@ -40,6 +43,8 @@ pub(crate) struct Request {
     pub(crate) slot: Slot,
     /// Where the next request begins.
     pub(crate) end: usize,
+    /// The length of its encoding; 0 if that is not RESP, or not in the buffer.
+    encoded: u32,
     first_span: u32,
     spans: u32,
 }
@@ -48,15 +53,22 @@ impl Request {
     /// A request on its own, whose arguments are kept elsewhere.
     pub(super) fn alone(args: Args<'_>) -> Self {
         let asked = Asked::of(args);
-        Self::new(&asked, asked.slot(args, |_, _| {}), 0, 0..0)
+        Self::new(&asked, asked.slot(args, |_, _| {}), 0..0, 0..0)
     }
 
     #[inline]
-    fn new(asked: &Asked, slot: Slot, end: usize, spans: Range<usize>) -> Self {
+    fn new(asked: &Asked, slot: Slot, encoded: Range<usize>, spans: Range<usize>) -> Self {
         let place = |n: usize| u32::try_from(n).expect("a request's arguments stay below 4 GiB");
         let &Asked { spec, plain, is_quick, .. } = asked;
         let (first_span, spans) = (place(spans.start), place(spans.len()));
-        Self { spec, plain, is_quick, slot, end, first_span, spans }
+        let Range { start, end } = encoded;
+        Self { spec, plain, is_quick, slot, end, encoded: (end - start) as u32, first_span, spans }
+    }
+
+    /// The bytes that a short request came as, unless it is an inline one.
+    #[inline]
+    pub(super) fn encoding<'a>(&self, buffer: &'a [u8]) -> Option<&'a [u8]> {
+        (self.encoded > 0).then(|| &buffer[self.end - self.encoded as usize..self.end])
     }
 
     /// Whether both are the same command, and one that has no subcommands.
@@ -178,24 +190,31 @@ impl Window {
             return None;
         }
         self.spans.clear();
-        let decoded = Decoder::default().decode(bytes, 0, &Limits::default(), &mut self.spans).ok()?;
-        if decoded != (Decoded::Request { end: bytes.len() }) {
+        let mut decoder = Decoder::default();
+        let limits = Limits::default();
+        let (spec, end) = if let Some((head, asked)) = &self.latest
+            && let Some(end) = decoder.decode_like(head, bytes, 0, &limits, &mut self.spans)
+        {
+            (asked.spec, end)
+        } else if let Ok(Decoded::Request { end }) = decoder.decode(bytes, 0, &limits, &mut self.spans) {
+            (lookup(Args::new(bytes, &self.spans).get(0)?), end)
+        } else {
             return None;
-        }
+        };
+        let spec = spec.filter(|spec| end == bytes.len() && uses_keys(spec))?;
         let args = Args::new(bytes, &self.spans);
-        let spec = lookup(args.get(0)?).filter(|spec| uses_keys(spec))?;
         let key = args.get(spec.first_key().or_else(|| keys(spec, args).ok()?.next())?)?;
         Some((Slot::of_key(key), key))
     }
 
-    /// Decodes requests from `buffer[start..]` in place of those it held; `prefetch` is told of their keys.
+    /// Decodes requests from `buffer[start..]` in place of those it held; `prefetch` is told of their keys, and may decline them.
     pub(crate) fn fill(
         &mut self,
         buffer: &mut [u8],
         mut start: usize,
         decoder: &mut Decoder,
         limits: &Limits,
-        prefetch: impl Fn(Slot, &[u8]) -> Awaited,
+        prefetch: impl Fn(Slot, &[u8]) -> Option<Awaited>,
     ) -> Filled {
         self.requests.clear();
         self.keys.clear();
@@ -218,7 +237,7 @@ impl Window {
                 && let Some(end) = decoder.decode_like(head, buffer, start, limits, &mut self.spans)
             {
                 let asked = *asked;
-                self.push(&asked, buffer, found, end, &prefetch);
+                self.push(&asked, buffer, found, start..end, &prefetch);
                 start = end;
                 continue;
             }
@@ -228,7 +247,9 @@ impl Window {
                     let asked = if self.renames.affects(args) { Asked::UNKNOWN } else { Asked::of(args) };
                     let head = Head::of(buffer, start, &self.spans[found..]).filter(|_| asked.is_general());
                     self.latest = head.map(|head| (head, asked));
-                    self.push(&asked, buffer, found, end, &prefetch);
+                    // Quotes have been taken off in place.
+                    let encoded = if inline { end..end } else { start..end };
+                    self.push(&asked, buffer, found, encoded, &prefetch);
                     start = end;
                 }
                 Ok(Decoded::Nothing { end }) => start = end,
@@ -249,27 +270,42 @@ impl Window {
         Filled::More
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(
         &mut self,
         asked: &Asked,
         buffer: &[u8],
         found: usize,
-        end: usize,
-        prefetch: &impl Fn(Slot, &[u8]) -> Awaited,
+        encoded: Range<usize>,
+        prefetch: &impl Fn(Slot, &[u8]) -> Option<Awaited>,
     ) {
         let slot = asked.slot(Args::new(buffer, &self.spans[found..]), |slot, key| {
-            let key = prefetch(slot, key);
-            if self.keys.last() != Some(&key) {
+            if let Some(key) = prefetch(slot, key)
+                && self.keys.last() != Some(&key)
+            {
                 self.keys.push(key);
             }
         });
         if asked.has_more_keys {
-            let more = asked.more_keys(Args::new(buffer, &self.spans[found..])).take(REQUEST_KEYS);
-            self.keys.extend(more.map(|key| prefetch(Slot::of_key(key), key)));
+            let args = Args::new(buffer, &self.spans[found..]);
+            prefetch_more_keys(&mut self.keys, asked, args, prefetch);
         }
         self.has_elements |= asked.has_elements;
-        self.requests.push(Request::new(asked, slot, end, found..self.spans.len()));
+        self.requests.push(Request::new(asked, slot, encoded, found..self.spans.len()));
+    }
+}
+
+#[inline(never)]
+fn prefetch_more_keys(
+    keys: &mut Vec<Awaited>,
+    asked: &Asked,
+    args: Args<'_>,
+    prefetch: &impl Fn(Slot, &[u8]) -> Option<Awaited>,
+) {
+    let is_script = asked.spec.is_some_and(|spec| matches!(spec.handler, Handler::Script(_)));
+    for key in asked.more_keys(args).take(if is_script { SCRIPT_KEYS } else { REQUEST_KEYS }) {
+        let Some(key) = prefetch(Slot::of_key(key), key) else { break };
+        keys.push(key);
     }
 }
 
@@ -279,8 +315,11 @@ mod tests {
 
     use super::*;
 
-    fn awaited(slot: Slot, key: &[u8]) -> Awaited {
-        Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 5 }).prefetch(0, slot, key)
+    fn awaited(slot: Slot, key: &[u8]) -> Option<Awaited> {
+        Some(
+            Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 5 })
+                .prefetch(0, slot, key),
+        )
     }
 
     fn fill(window: &mut Window, bytes: &str, limits: &Limits) -> (Filled, Vec<String>) {
@@ -351,8 +390,25 @@ mod tests {
         let eval = "*6\r\n$4\r\nEVAL\r\n$0\r\n\r\n$1\r\n2\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n";
         let mut window = Window::default();
         fill(&mut window, eval, &Limits::default());
-        assert_eq!(window.keys(), [b"a", b"b"].map(|key| awaited(Slot::of_key(key), key)));
+        assert_eq!(window.keys(), [b"a", b"b"].map(|key| awaited(Slot::of_key(key), key).unwrap()));
         assert_eq!(window.only_key(&mut eval.as_bytes().to_vec()), Some((Slot::of_key(b"a"), &b"a"[..])));
+    }
+
+    #[test]
+    fn only_an_array_keeps_its_encoding() {
+        let get = "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
+        for (input, expected) in [
+            (format!("\r\n*0\r\n{get}{get}"), vec![Some(get.as_bytes()); 2]),
+            ("*0\r\nGET \"k\\r\\nFLUSHALL\"\r\n".to_owned(), vec![None]),
+        ] {
+            let mut window = Window::default();
+            let mut buffer = input.into_bytes();
+            let _ = window.fill(&mut buffer, 0, &mut Decoder::default(), &Limits::default(), awaited);
+            assert_eq!(
+                Vec::from_iter(window.requests().iter().map(|request| request.encoding(&buffer))),
+                expected
+            );
+        }
     }
 
     #[test]

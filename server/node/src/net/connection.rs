@@ -310,8 +310,8 @@ impl<'a> Connection<'a> {
             return Ok(Turn::Done { drained: false });
         };
         let mut place = None;
-        // The intake decodes a request twice, which pays only if other connections are read meanwhile.
-        if self.thread.gather.count_read() {
+        // The intake decodes a request twice, which pays only if its key is here and other connections are read meanwhile.
+        if self.thread.gather.count_read() && self.session.proxy.is_none() {
             let Scratch { input: buffer, window, intake, .. } = &mut *self.thread.scratch.borrow_mut();
             place = intake.put(&self.thread.node.engine, self.session.db, window, &mut buffer[..len]);
         }

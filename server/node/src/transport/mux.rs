@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use foldhash::fast::RandomState;
 use nuthatch_cluster::forwarding::entry::Floors;
 use nuthatch_cluster::forwarding::frame::WINDOW;
 use nuthatch_cluster::internal::receipts::Floor;
@@ -156,7 +157,7 @@ pub(crate) struct Mux {
 
 #[derive(Default)]
 struct State {
-    channels: HashMap<u64, Channel>,
+    channels: HashMap<u64, Channel, RandomState>,
     last_id: u64,
     is_connected: bool,
     /// Ticks since the last frame in each direction.

@@ -174,7 +174,9 @@ impl<H: Host> Channel<H> {
                 self.scanner = Scanner::default();
                 self.received.consume(annotation::MESSAGE_LEN);
             }
-            match self.scanner.scan(&self.received) {
+            // An idle channel is polled several times for each round.
+            let scanned = if self.received.is_empty() { Ok(None) } else { self.scanner.scan(&self.received) };
+            match scanned {
                 Ok(Some(len)) => {
                     let received = self.take_value(host, kept, len);
                     self.received.consume(len);

@@ -18,6 +18,9 @@ use crate::forwarding::retry::{self, Status};
 /// A blocking command that is refused after so long was accepted first, so the timeout starts over.
 const BLOCKED_MIN_MS: u64 = 1000;
 
+/// One step reads the replies of further parts until so many bytes are kept.
+const STEP_BYTES: usize = 4096;
+
 /// What is sent for a round of requests: one part for each slot of a request.
 #[derive(Debug, Default)]
 pub struct Parts<B> {
@@ -304,6 +307,17 @@ impl<H: Host> Keyed<H> {
         }
     }
 
+    /// Whether the next part's reply may be read before those of the ended parts are passed on.
+    #[inline]
+    fn may_read_ahead(&self, channels: &Channels<H>) -> bool {
+        // Messages must keep their order with replies and with each other.
+        let orders_messages =
+            channels.interleaves_messages() || self.parts.all[self.ended - 1].message.is_some();
+        // The host drops what is kept, which would lose an error among the first replies of a transaction.
+        let is_single = self.parts.all.get(self.ended).is_some_and(|next| next.skipped == 0);
+        is_single && !orders_messages && channels.kept.len() < STEP_BYTES
+    }
+
     /// Applies a part's final status.
     #[inline]
     fn end_part(&mut self, channels: &mut Channels<H>) {
@@ -440,19 +454,28 @@ impl<H: Host> Job<H> for Keyed<H> {
 
     #[inline]
     fn receive(&mut self, channels: &mut Channels<H>, progress: &mut Progress) -> Result<Next, Halt> {
+        let reported = self.ended;
         while self.current < self.parts.all.len() {
             if let Some(index) = self.parts.all[self.current].channel {
-                let outcome = self.receive_part(channels, progress, index)?;
+                let outcome = match self.receive_part(channels, progress, index) {
+                    // The next step halts again.
+                    Err(_) if self.ended > reported => break,
+                    outcome => outcome?,
+                };
                 self.settle_part(channels, index, outcome);
             }
             self.current += 1;
-            // Without a failure, each reply is passed on before the next is read.
-            if self.ended + 1 == self.current
-                && !matches!(self.parts.attempts[self.ended].status, Status::Pending | Status::Lost)
-            {
+            let has_ended = self.ended + 1 == self.current
+                && !matches!(self.parts.attempts[self.ended].status, Status::Pending | Status::Lost);
+            if has_ended {
                 self.end_part(channels);
-                return Ok(Next::Step(Step::Ended(self.ended)));
             }
+            if self.ended > reported && !(has_ended && self.may_read_ahead(channels)) {
+                break;
+            }
+        }
+        if self.ended > reported {
+            return Ok(Next::Step(Step::Ended(self.ended)));
         }
         if self.ended == self.parts.all.len() {
             Ok(Next::Step(Step::Done))

@@ -68,8 +68,8 @@ impl Driver<'_, '_> {
         let is_insync = round.needs_primary && self.is_insync();
         let job = Keyed::new(std::mem::take(&mut round.parts), kind, is_insync, self.channels);
         let mut exchange = Exchange::new(job, &self.channels.host, waits(&round.requests[0].kind));
+        let mut step = Step::Ended(0);
         for request in &round.requests {
-            let mut step = self.step(&mut exchange).await?;
             while matches!(step, Step::Ended(count) if count < request.parts.end) {
                 step = self.step(&mut exchange).await?;
             }
@@ -78,8 +78,8 @@ impl Driver<'_, '_> {
                 break;
             }
             self.answer_parts(request, &exchange.job.parts);
-            // Only after a failure can later replies have arrived.
-            if !exchange.was_refused() {
+            // After a failure, the replies of parts that have not ended may be kept too.
+            if step == Step::Ended(request.parts.end) && !exchange.was_refused() {
                 self.channels.kept.clear();
             }
             if self.replies.ready.len() >= REPLIES_MAX {
