@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use crate::server::{Server, ServerSpec, output};
 
-const CALLGRIND: &str = "--tool=callgrind --instr-atstart=no --fair-sched=yes \
+const CALLGRIND: &str = "--tool=callgrind --instr-atstart=no --fair-sched=yes --separate-threads=yes \
                          --callgrind-out-file={dir}/callgrind.%p --vgdb-prefix={dir}/vgdb";
 
 /// What callgrind has written about some processes.
@@ -18,8 +18,17 @@ pub(crate) struct Profiles(Vec<String>);
 impl Profiles {
     /// The instructions of all threads.
     pub(crate) fn total(&self) -> u64 {
+        self.threads().sum()
+    }
+
+    /// The instructions of the thread that has run most.
+    pub(crate) fn busiest_thread(&self) -> u64 {
+        self.threads().max().unwrap_or(0)
+    }
+
+    fn threads(&self) -> impl Iterator<Item = u64> {
         let lines = self.0.iter().flat_map(|profile| profile.lines());
-        lines.filter_map(|line| line.strip_prefix("totals: ")?.trim().parse::<u64>().ok()).sum()
+        lines.filter_map(|line| line.strip_prefix("totals: ")?.trim().parse().ok())
     }
 
     /// The instructions of a function, with those of the functions that it calls.

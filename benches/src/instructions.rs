@@ -1,4 +1,4 @@
-//! The check that CI runs: four common requests must not take more instructions than `instructions.txt` says.
+//! The check that CI runs: common requests must not take more instructions than `instructions.txt` says.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,6 +9,7 @@ use nuthatch_harness::Connection;
 
 use crate::counters::{self, Profiles};
 use crate::server::{Server, ServerSpec, connect, output};
+use crate::suites::look_aside::{Client, Item, store};
 use crate::{cluster, suites};
 
 /// By how many percent a count may exceed its baseline.
@@ -16,6 +17,9 @@ const RISE_MAX: f64 = 3.0;
 
 const KEYS: usize = 4096;
 const DEPTH: usize = 16;
+
+/// Stands for each key in turn.
+const KEY: &str = "KEY";
 
 /// The functions that count. Timers call none of them, so their instructions do not depend on the machine's speed.
 const CONNECTION: &str = "nuthatch_node::net::connection::Connection::serve::{{closure}}";
@@ -25,7 +29,10 @@ const LINK: &str = "nuthatch_node::net::proxy::links::Links::run_outbound::{{clo
 /// Left out, because it runs once per millisecond.
 const SAMPLING: &str = "nuthatch_node::dispatch::account::sampling::sample_request";
 
-/// Compares the instructions of four requests with benches/instructions.txt
+const SCRIPT: &str =
+    "local n = redis.call('STRLEN', KEYS[1]) return redis.call('GETRANGE', KEYS[1], n - 64, n)";
+
+/// Compares the instructions of common requests with benches/instructions.txt
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// A server built with `--profile optimised`
@@ -93,28 +100,42 @@ fn compare<'a>(baseline: &str, counts: &[(&'a str, f64)]) -> io::Result<Vec<&'a 
 
 /// One client waits for the replies to each pipeline, and `insync` makes each pipeline one message to the replica.
 fn measure(binary: &str) -> io::Result<Vec<(&'static str, f64)>> {
-    let spec =
-        ServerSpec::new("Nuthatch", binary).with("server --proxy-port {port1}").with(suites::SERVER_OPTIONS);
+    let spec = ServerSpec::new("Nuthatch", binary)
+        .with("server --proxy-port {port1} --memcached-port {port2}")
+        .with(suites::SERVER_OPTIONS);
     let nodes = cluster::start(&counters::under_callgrind(&spec), &all_cpus()?, 1, 1)?;
     let (primary, replica) = (&nodes[0], &nodes[1]);
     let value = "v".repeat(64);
     let mut counts = Vec::new();
+    // The first run warms up.
+    let profile = |run: &mut dyn FnMut() -> io::Result<()>| {
+        run()?;
+        counters::profile(&[primary, replica], run).map(|(profiles, ())| profiles)
+    };
     for (name, words, port, functions) in [
-        ("replicated-set", &["SET", &value][..], primary.port, &[CONNECTION, REPLICA][..]),
-        ("set-ttl", &["SET", &value, "EX", "3600"], primary.port, &[CONNECTION]),
-        ("get", &["GET"], primary.port, &[CONNECTION]),
-        ("forwarded-get", &["GET"], replica.port + 1, &[CONNECTION, LINK]),
+        ("replicated-set", &["SET", KEY, &value][..], primary.port, &[CONNECTION, REPLICA][..]),
+        ("set-ttl", &["SET", KEY, &value, "EX", "3600"], primary.port, &[CONNECTION]),
+        ("get", &["GET", KEY], primary.port, &[CONNECTION]),
+        ("forwarded-get", &["GET", KEY], replica.port + 1, &[CONNECTION, LINK]),
+        ("forwarded-set", &["SET", KEY, &value], replica.port + 1, &[CONNECTION, LINK]),
     ] {
         let mut connection = connect(port)?;
         if words[0] == "SET" {
             connection.ask("CLIENT DURABILITY insync")?;
         }
-        send(primary, &mut connection, words)?;
-        let (profiles, ()) =
-            counters::profile(&[primary, replica], || send(primary, &mut connection, words))?;
-        counts.push((name, instructions_in(&profiles, functions)? as f64 / KEYS as f64));
+        let profiles = profile(&mut || send(primary, &mut connection, words))?;
+        counts.push((name, instructions_in(&profiles, functions)?));
     }
-    Ok(counts)
+    let mut clients = [Client::connect_at(primary, primary.port + 2, true)?];
+    let profiles = profile(&mut || store_items(&mut clients, value.as_bytes()))?;
+    counts.push(("memcached-set", instructions_in(&profiles, &[CONNECTION])?));
+
+    // Callgrind loses track of calls where a script switches stacks, so this is all that the IO thread runs.
+    let mut connection = connect(primary.port)?;
+    connection.ask("CONFIG SET key-sampling no")?;
+    let profiles = profile(&mut || send(primary, &mut connection, &["EVAL", SCRIPT, "1", KEY]))?;
+    counts.push(("script", profiles.busiest_thread()));
+    Ok(counts.into_iter().map(|(name, count)| (name, count as f64 / KEYS as f64)).collect())
 }
 
 fn instructions_in(profiles: &Profiles, functions: &[&str]) -> io::Result<u64> {
@@ -139,11 +160,22 @@ pub(crate) fn all_cpus() -> io::Result<String> {
     Ok(list.unwrap_or("0").trim().to_owned())
 }
 
-/// Sends a command for each key. `words` lack the key.
+fn keys() -> Vec<String> {
+    (0..KEYS).map(|number| format!("key:{number:012}")).collect()
+}
+
+fn store_items(clients: &mut [Client], value: &[u8]) -> io::Result<()> {
+    for keys in keys().chunks(DEPTH) {
+        store(clients, &[keys.iter().map(|key| Item { key: key.clone(), value, ttl: 0 }).collect()])?;
+    }
+    Ok(())
+}
+
+/// Sends a command for each key.
 fn send(server: &Server, connection: &mut Connection, words: &[&str]) -> io::Result<()> {
-    let keys = Vec::from_iter((0..KEYS).map(|number| format!("key:{number:012}")));
-    for keys in keys.chunks(DEPTH) {
-        let requests = Vec::from_iter(keys.iter().map(|key| [&words[..1], &[key], &words[1..]].concat()));
+    for keys in keys().chunks(DEPTH) {
+        let request = |key| Vec::from_iter(words.iter().map(|&word| if word == KEY { key } else { word }));
+        let requests = Vec::from_iter(keys.iter().map(String::as_str).map(request));
         for reply in connection.ask_all(&requests)? {
             if reply.as_error().is_some() || reply.as_text().is_none() {
                 return Err(server.error(&format!("{} got {reply:?}", words[0])));

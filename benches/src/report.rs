@@ -129,7 +129,9 @@ mod tests {
     #[test]
     fn only_the_generated_part_of_the_results_is_replaced() {
         let document = include_str!("../RESULTS.md");
-        assert!(crate::suites::SUITES.iter().all(|suite| insert(document, suite.name, "").is_some()));
+        for suite in crate::suites::SUITES {
+            assert_eq!(insert(document, suite.name, "").is_some(), suite.is_published(), "{}", suite.name);
+        }
         let insert = |document: &str, text| insert(document, "full-cache", text);
         let once = insert(document, "new\n").expect("RESULTS.md has the markers");
         assert_eq!(insert(&insert(document, "old\n").unwrap(), "new\n").unwrap(), once);

@@ -8,7 +8,7 @@ mod full_cache;
 mod items;
 mod large;
 mod latency;
-mod look_aside;
+pub(crate) mod look_aside;
 mod memcached;
 mod memory;
 mod migration;
@@ -38,6 +38,12 @@ pub(crate) struct Suite {
     columns: &'static [&'static str],
     /// Asks [`Bench::wants`] before each measurement.
     run: fn(&Bench) -> io::Result<()>,
+}
+
+impl Suite {
+    pub(crate) fn is_published(&self) -> bool {
+        !UNPUBLISHED.contains(&self.name)
+    }
 }
 
 /// Stands for one column per server.
@@ -70,6 +76,9 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite { name: "standby", columns: &["Without", "With"], run: standby::run },
     Suite { name: "threads", columns: &["1 thread", "2 threads"], run: threads::run },
 ];
+
+/// The suites that serve for tuning, and have no table in RESULTS.md.
+const UNPUBLISHED: [&str; 3] = ["counts", "turnover", "threads"];
 
 /// How many of the first suites run by default and appear in the chart.
 const CHARTED: usize = 3;
@@ -149,7 +158,7 @@ pub fn run(options: Options) -> io::Result<()> {
         println!("\n{}\n\n{head}", suite.name);
         (suite.run)(&bench)?;
         let rows = bench.rows.take();
-        if updates_results {
+        if updates_results && suite.is_published() {
             let lines: String = rows.iter().map(|row| row.markdown() + "\n").collect();
             let text = format!("{}\n\n{head}\n{lines}", bench.caption(suite.name)?);
             let document = report::insert(&fs::read_to_string(&results)?, suite.name, &text);

@@ -17,11 +17,11 @@ pub(super) fn memcached(megabytes: usize) -> ServerSpec {
 }
 
 /// A key, with the value that the application would store.
-pub(super) struct Item<'a> {
-    pub(super) key: String,
-    pub(super) value: &'a [u8],
+pub(crate) struct Item<'a> {
+    pub(crate) key: String,
+    pub(crate) value: &'a [u8],
     /// In seconds; 0 for none.
-    pub(super) ttl: u32,
+    pub(crate) ttl: u32,
 }
 
 /// Reads each client's items in one pipeline, checks each hit and stores each miss. Returns the number of misses.
@@ -49,7 +49,7 @@ pub(super) fn look_up(clients: &mut [Client], items: &[Vec<Item<'_>>]) -> io::Re
 }
 
 /// Stores each client's items in one pipeline.
-pub(super) fn store(clients: &mut [Client], items: &[Vec<Item<'_>>]) -> io::Result<()> {
+pub(crate) fn store(clients: &mut [Client], items: &[Vec<Item<'_>>]) -> io::Result<()> {
     for (client, items) in clients.iter_mut().zip(items) {
         let mut requests = Vec::new();
         for item in items {
@@ -60,7 +60,7 @@ pub(super) fn store(clients: &mut [Client], items: &[Vec<Item<'_>>]) -> io::Resu
     clients.iter_mut().zip(items).try_for_each(|(client, items)| client.await_writes(items.len()))
 }
 
-pub(super) struct Client {
+pub(crate) struct Client {
     stream: BufReader<TcpStream>,
     is_memcached: bool,
 }
@@ -70,7 +70,7 @@ impl Client {
         Self::connect_at(server, server.port, server.name == MEMCACHED)
     }
 
-    pub(super) fn connect_at(server: &Server, port: u16, is_memcached: bool) -> io::Result<Self> {
+    pub(crate) fn connect_at(server: &Server, port: u16, is_memcached: bool) -> io::Result<Self> {
         let stream =
             wait_for(|| TcpStream::connect(("127.0.0.1", port))).map_err(|_| server.error(&server.log()))?;
         stream.set_nodelay(true)?;

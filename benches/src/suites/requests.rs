@@ -185,8 +185,6 @@ pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
         }
     }
     for (scenario, command) in [
-        (get16("acl-get16"), "ACL SETUSER default resetkeys ~other:* ~key:*"),
-        (get16("sampling-get16").with("--key-sampling no"), "CONFIG SET key-sampling yes"),
         (get16("hotkeys-get16"), "HOTKEYS START METRICS 2 CPU NET"),
         (
             scenario("s3fifo-evict16", SET, 16, 8.0).large(1000, 200_000).with(EVICTING),
@@ -203,12 +201,6 @@ pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
             servers[1].ask(command)?;
             bench.load(&each(&servers), &scenario)?;
         }
-    }
-    let scenario = scenario("databases-set16", SET, 16, 8.0);
-    if bench.wants(&[scenario.name]) {
-        let start = |options: &str| Server::start(&bench.subject().with(options), &bench.one_cpu);
-        let servers = [start("--maxmemory 2gb")?, start("--maxmemory 2gb --database-maxmemory 0 1gb")?];
-        bench.load(&each(&servers), &scenario)?;
     }
     Ok(())
 }
