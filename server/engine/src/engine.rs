@@ -461,6 +461,12 @@ impl Engine {
         self.hash.reclaim.free(budget)
     }
 
+    /// Whether anything waits for [`Self::reclaim`]. [`Self::lazyfree`] counts only keys.
+    #[doc(hidden)]
+    pub fn has_garbage(&self) -> bool {
+        !self.hash.reclaim.is_empty()
+    }
+
     /// What waits for [`Self::reclaim`], and what it did.
     pub fn lazyfree(&self) -> Lazyfree {
         Lazyfree { pending: self.hash.reclaim.pending(), freed: self.hash.reclaim.freed() }

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::entry::Entry;
 use super::table::Table;
+use super::wheels::wheel::Wheel;
 use crate::base::{prefetch, work};
 
 /// What is dropped at once: as many allocations.
@@ -35,6 +36,8 @@ enum Garbage {
     Table(Table),
     /// The keys of slots.
     Keys(Box<dyn Iterator<Item = Entry> + Send>),
+    /// A time wheel that was replaced.
+    Wheel(Box<Wheel>),
 }
 
 impl Garbage {
@@ -87,6 +90,13 @@ impl Reclaim {
             entries.for_each(|entry| self.entry(entry));
         } else {
             self.add(Garbage::keys(entries), keys);
+        }
+    }
+
+    /// Drops a time wheel, later if it is large. After a flush, all wheels together would keep the IO threads busy for seconds.
+    pub(crate) fn wheel(&self, mut wheel: Box<Wheel>) {
+        if wheel.discard(AT_ONCE) == AT_ONCE {
+            self.add(Garbage::Wheel(wheel), 0);
         }
     }
 
@@ -150,6 +160,10 @@ impl Reclaim {
                 (freed + rest, None)
             }
             Garbage::Table(table) => self.free_some(Garbage::keys(table.into_entries()), budget),
+            Garbage::Wheel(mut wheel) => {
+                let freed = wheel.discard(budget);
+                (freed, (wheel.len() > 0).then_some(Garbage::Wheel(wheel)))
+            }
             Garbage::Keys(mut keys) => {
                 let mut freed = 0;
                 while freed < budget {
@@ -173,6 +187,10 @@ impl Reclaim {
         drop(entry);
         self.pending.fetch_sub(1, Relaxed);
         self.freed.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.lock().is_empty()
     }
 
     /// How many keys' values wait.

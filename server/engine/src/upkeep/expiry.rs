@@ -287,6 +287,25 @@ mod tests {
     }
 
     #[test]
+    fn the_wheel_of_flushed_keys_is_freed_with_the_garbage() {
+        let mut bench = Bench::new();
+        for key in 0..2 * work::STEP_MAX {
+            bench.check(&format!("SET {{g}}{key} 1 EX 90000"), "+OK");
+        }
+        bench.check("FLUSHALL", "+OK");
+        while bench.engine.reclaim(512) > 0 {}
+        let lazyfree = bench.engine.lazyfree();
+        bench.now += COMPARE_EVERY;
+        bench.expire(1);
+        assert_eq!(hints(&bench), 0);
+        assert!(bench.engine.has_garbage());
+        assert_eq!(bench.engine.reclaim(512), 512);
+        while bench.engine.reclaim(512) > 0 {}
+        assert!(!bench.engine.has_garbage());
+        assert_eq!(bench.engine.lazyfree(), lazyfree);
+    }
+
+    #[test]
     fn many_fields_expire_in_bounded_steps() {
         let mut bench = Bench::new();
         for field in 0..2 * work::STEP_MAX {

@@ -84,7 +84,7 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
         }
         let _timer = Timer::start(Cause::Memory);
         allocator::collect();
-        if thread.node.engine.lazyfree().pending > 0 {
+        if thread.node.engine.has_garbage() {
             thread.node.freeing.wake();
         }
     }

@@ -17,9 +17,8 @@ pub(crate) const COMPARE_EVERY: u64 = 1000;
 /// A wheel of fewer hints than this is not worth comparing.
 pub(crate) const COMPARE_FROM: usize = 2048;
 
-/// About how many keys a step reads, and how many hints it frees.
+/// About how many keys a step reads.
 const KEYS_PER_STEP: usize = 512;
-const HINTS_PER_STEP: usize = 4096;
 
 const GROUP_LEN: usize = 1 << GROUP_BITS;
 
@@ -35,7 +34,6 @@ pub(super) enum Rebuild {
         slot: usize,
         cursor: u64,
     },
-    Freeing(Box<Wheel>),
 }
 
 impl Default for Rebuild {
@@ -91,12 +89,11 @@ impl Rebuild {
                 }
             }
             Self::Filling { .. } => {
-                *self = hints.lock().old.take().map_or(Self::Idle { compared: now }, Self::Freeing)
-            }
-            Self::Freeing(wheel) => {
-                if wheel.discard(HINTS_PER_STEP) < HINTS_PER_STEP {
-                    *self = Self::Idle { compared: now };
+                let old = hints.lock().old.take();
+                if let Some(wheel) = old {
+                    hasher.reclaim.wheel(wheel);
                 }
+                *self = Self::Idle { compared: now };
             }
         }
         true

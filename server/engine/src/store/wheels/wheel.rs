@@ -119,22 +119,28 @@ impl Level {
     }
 
     fn pop(&mut self, position: usize) -> Option<Packed> {
-        let head = &mut self.positions.as_mut()?[position];
-        let chunk = head.as_mut()?;
+        let chunk = self.positions.as_mut()?[position].as_mut()?;
         work::visit(1);
         // A chunk in the list has at least one hint.
         chunk.len -= 1;
         let hint = chunk.hints[chunk.len];
         if chunk.len == 0 {
-            *head = chunk.next.take();
-            if head.is_none() {
-                self.occupied &= !(1 << position);
-            }
+            self.pop_chunk(position);
+        }
+        Some(hint)
+    }
+
+    fn pop_chunk(&mut self, position: usize) -> Option<Box<Chunk>> {
+        let head = &mut self.positions.as_mut()?[position];
+        let mut chunk = head.take()?;
+        *head = chunk.next.take();
+        if head.is_none() {
+            self.occupied &= !(1 << position);
         }
         if self.occupied == 0 {
             self.positions = None;
         }
-        Some(hint)
+        Some(chunk)
     }
 }
 
@@ -219,16 +225,19 @@ impl Wheel {
         moved
     }
 
-    /// Drops up to `budget` hints, and returns how many.
+    /// Drops up to `budget` chunks of hints, and returns how many.
     pub(crate) fn discard(&mut self, budget: usize) -> usize {
         let mut dropped = 0;
         for level in &mut self.levels {
-            while dropped < budget && level.occupied != 0 {
-                level.pop(level.occupied.trailing_zeros() as usize);
+            while dropped < budget
+                && level.occupied != 0
+                && let Some(chunk) = level.pop_chunk(level.occupied.trailing_zeros() as usize)
+            {
+                self.len -= chunk.len;
                 dropped += 1;
             }
         }
-        self.len -= dropped;
+        work::visit(dropped);
         dropped
     }
 
