@@ -18,6 +18,7 @@ PLACES = [
     # Exact, because the crates use each other's `internal` modules.
     ("Cargo.toml", r'(?m)^(nuthatch-.*\bversion = ")([^"]*)', "="),
     ("Cargo.lock", r'(?m)^(name = "nuthatch-.*"\nversion = ")([^"]*)', ""),
+    ("benches/clients/Cargo.lock", r'(?m)^(name = "nuthatch-.*"\nversion = ")([^"]*)', ""),
     ("deploy/helm/nuthatch/Chart.yaml", r"(?m)^(version: )(.*)", ""),
     ("deploy/helm/nuthatch/Chart.yaml", r'(?m)^(appVersion: ")([^"]*)', ""),
     ("README.md", r"(\bnuthatch:)(\d+\.\d+\.\d+)", ""),
