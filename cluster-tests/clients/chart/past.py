@@ -20,6 +20,8 @@ class PastRelease(NamedTuple):
 PAST_RELEASES = [
     PastRelease("0.1.4", 6, OLD_CHART),
     PastRelease("0.1.5", 7, REPOSITORY / "cluster-tests/released/b08a6498/chart.tgz"),
+    # Release 0.1.7: its binary and its chart carry the number before.
+    PastRelease("0.1.6", 8, REPOSITORY / "cluster-tests/released/eddf4a56/chart.tgz"),
 ]
 
 

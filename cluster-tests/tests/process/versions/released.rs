@@ -135,25 +135,17 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 }
 
 #[test]
-fn metadata_of_format_8_opens() {
+fn metadata_keeps_its_cluster_version() {
     simulate!();
     let _lock = lock_ports();
-    let fixture = Path::new(RELEASES).with_file_name("tests/process/versions/format-8");
-    let [node] = start_cluster(&fixture, [PORTS[0]], &["--cluster-max-version", "7"]);
-    node.await_reply("SET a 1", "OK");
-    assert_eq!(node.cluster_info("cluster_version"), "8");
-}
-
-#[test]
-fn metadata_of_format_7_opens() {
-    simulate!();
-    let _lock = lock_ports();
-    let fixture = Path::new(RELEASES).join("b08a6498/cluster");
-    // The version cannot rise under this limit, so 7 must come from the files.
-    let nodes = start_cluster(&fixture, PORTS, &["--cluster-max-version", "6"]);
-    assert_eq!(routed(&nodes, "SET a 1"), "OK");
-    for node in &nodes {
-        assert_eq!(node.cluster_info("cluster_version"), "7");
+    for (release, version) in [("b08a6498", "7"), ("eddf4a56", "8")] {
+        let fixture = Path::new(RELEASES).join(release).join("cluster");
+        // The version cannot rise under this limit, so it must come from the files.
+        let nodes = start_cluster(&fixture, PORTS, &["--cluster-max-version", "6"]);
+        assert_eq!(routed(&nodes, "SET a 1"), "OK");
+        for node in &nodes {
+            assert_eq!(node.cluster_info("cluster_version"), version);
+        }
     }
 }
 
