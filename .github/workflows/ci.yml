@@ -55,6 +55,18 @@ jobs:
           restore-keys: passed-
       - run: .ci/run ${{ matrix.mode }}
 
+  npm:
+    name: clients from npm
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo build --workspace --locked --profile optimised --bin nuthatch --bin form-cluster
+      - run: .ci/npm target/optimised/nuthatch
+        env:
+          NUTHATCH_FORM_CLUSTER: ${{ github.workspace }}/target/optimised/form-cluster
+
   book:
     name: manual
     # The image has conda, which installs mdBook.

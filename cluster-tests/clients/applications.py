@@ -1,6 +1,6 @@
-"""Runs unmodified Celery, RQ, BullMQ, Sidekiq and ioredis while nodes stop: every acknowledged job must finish.
+"""Runs unmodified Celery, RQ, BullMQ, Sidekiq and two clients while nodes stop: every acknowledged job must finish.
 
-The applications run against three `insync` nodes in the single layout.
+The applications run against three `insync` nodes in the single layout. redis-py and ioredis send transactions.
 
 Through the proxy port, they run together with default settings at a proxy-only node, while the primary is killed
 at random moments. No producer may get an error, no worker may exit, and every job must run once.
@@ -12,8 +12,8 @@ on any server they lose a job whose reply is lost.
 With --restarts, nothing is killed. The applications run together behind HAProxy with deploy/haproxy.cfg, while the
 members get SIGTERM and restart in turn, at random moments.
 
-Installs the applications with pip and npm in the directory that .ci/cache prints, and Sidekiq with apt-get.
-HAProxy must be installed.
+Installs the applications with pip in the directory that .ci/cache prints, and Sidekiq with apt-get.
+HAProxy must be installed. `bullmq-node` and `ioredis` need their packages in NODE_PATH, as .ci/npm provides them.
 """
 
 import argparse
@@ -47,11 +47,10 @@ from harness import (
 )
 
 SOURCES = Path(__file__).resolve().parent / "applications"
-NODE_PACKAGES = ["ioredis@5.11.1", "bullmq@6.9.0", "redis@6.4.0"]
-PYTHON_PACKAGES = ["celery==5.7.0", "kombu[redis]==5.7.0", "rq==3.1.0", "redis==8.2.1"]
+PYTHON_PACKAGES = ["bullmq==3.4.4", "celery==5.7.0", "kombu[redis]==5.7.0", "rq==3.1.0", "redis==8.2.1"]
 CACHE = Path(subprocess.check_output([SOURCES.parents[2] / ".ci/cache"], text=True).strip())
 # Other versions get another directory.
-TOOLS = CACHE / f"applications-{zlib.crc32(repr(NODE_PACKAGES + PYTHON_PACKAGES).encode()):08x}"
+TOOLS = CACHE / f"applications-{zlib.crc32(repr(PYTHON_PACKAGES).encode()):08x}"
 HAPROXY_CONFIG = SOURCES.parents[2] / "deploy/haproxy.cfg"
 HAPROXY_OFFSET = 6
 ENTRY_OFFSET = 7
@@ -66,22 +65,22 @@ PYTHON = [sys.executable, "-u", "-m"]
 APPLICATIONS = {
     "celery": ([*PYTHON, "celery_app"], [*PYTHON, "celery", "-A", "celery_app", "worker"]),
     "rq": ([*PYTHON, "rq_app"], [*PYTHON, "rq.cli", "worker", "--config", "rq_app"]),
-    "bullmq": (["node", SOURCES / "bullmq_app.js"], ["node", SOURCES / "bullmq_app.js", "worker"]),
+    "bullmq": ([*PYTHON, "bullmq_app"], [*PYTHON, "bullmq_app", "worker"]),
     "sidekiq": (["ruby", SOURCES / "sidekiq_app.rb"], ["sidekiq", "-r", SOURCES / "sidekiq_app.rb"]),
+    "redis-py": ([*PYTHON, "redis_py_app"], None),
+    "bullmq-node": (["node", SOURCES / "bullmq_app.js"], ["node", SOURCES / "bullmq_app.js", "worker"]),
     "ioredis": (["node", SOURCES / "ioredis_app.js"], None),
 }
+PYTHON_APPLICATIONS = ["celery", "rq", "bullmq", "redis-py"]
 ONE_JOB_AT_A_TIME = {"celery": ["--concurrency", "1"], "sidekiq": ["-c", "1"]}
 
 
 def install(name):
-    if name in ("ioredis", "bullmq") and not (TOOLS / "node_modules" / name).exists():
-        options = ["--prefix", TOOLS, "--no-audit", "--no-fund", "--ignore-scripts", "--legacy-peer-deps"]
-        subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
-    elif name == "sidekiq" and not shutil.which("sidekiq"):
+    if name == "sidekiq" and not shutil.which("sidekiq"):
         apt = ["apt-get", "-qq"] if os.geteuid() == 0 else ["sudo", "apt-get", "-qq"]
         subprocess.run([*apt, "update"], check=True)
         subprocess.run([*apt, "install", "-y", "--no-install-recommends", "ruby-sidekiq"], check=True)
-    elif name in ("celery", "rq") and not (TOOLS / "python" / name).exists():
+    elif name in PYTHON_APPLICATIONS and not (TOOLS / "python/redis").exists():
         subprocess.run([*PYTHON, "pip", "install", "-q", "--target", TOOLS / "python", *PYTHON_PACKAGES], check=True)
 
 
@@ -95,7 +94,7 @@ def settled_primary(nodes: list[Node]) -> Node:
 class Application:
     def __init__(self, name, work, variables, stack):
         self.work, self.acknowledged, self.errors = work, set(), []
-        paths = {"PYTHONPATH": f"{SOURCES}:{TOOLS}/python", "NODE_PATH": f"{TOOLS}/node_modules"}
+        paths = {"PYTHONPATH": f"{SOURCES}:{TOOLS}/python"}
         log = stack.enter_context((work / "log").open("w"))
         options = {"cwd": work, "env": os.environ | paths | variables, "stderr": log, "process_group": 0}
 
@@ -311,7 +310,8 @@ def run_restarts(cluster: list[Node], names: list[str], root: str, count: int) -
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
-    parser.add_argument("applications", nargs="*", default=list(APPLICATIONS), help=", ".join(APPLICATIONS))
+    without_npm = [*PYTHON_APPLICATIONS, "sidekiq"]
+    parser.add_argument("applications", nargs="*", default=without_npm, help=", ".join(APPLICATIONS))
     parser.add_argument("--through", nargs="+", choices=["sentinel", "proxy"], default=["sentinel", "proxy"])
     parser.add_argument("--anytime", action="store_true", help="through Sentinel too, kill while the worker takes jobs")
     parser.add_argument("--kills", type=int, default=3, metavar="N", help="how many kills, through the proxy port")

@@ -5,7 +5,8 @@ each, and have no more errors than its twin without notifications, within a marg
 `slow-failover` also require fewer errors where a notification is sent. The clients have default settings, except for
 a short timeout in `slow-failover`.
 
-Installs the libraries with pip and npm in the directory that .ci/cache prints. HAProxy must be installed.
+Installs redis-py with pip in the directory that .ci/cache prints. HAProxy must be installed. node-redis and ioredis
+run only with --node, and need their packages in NODE_PATH, as .ci/npm provides them.
 """
 
 import argparse
@@ -23,7 +24,6 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from applications import (
-    CACHE,
     HAPROXY_OFFSET,
     PORTS,
     SOURCES,
@@ -36,15 +36,11 @@ from applications import (
 )
 from harness import PROXY_OFFSET, Connection, Node, call, form, free_ports, owners, settle, slot_of, start_single, wait
 
-# The job queues use ioredis 5, which does not ask for notifications.
-NODE_PACKAGES = ["ioredis@6.2.0", "redis@6.4.0"]
-NODE_TOOLS = CACHE / "-".join(NODE_PACKAGES)
-PATHS = {"PYTHONPATH": f"{TOOLS}/python", "NODE_PATH": f"{NODE_TOOLS}/node_modules"}
-PROGRAMS = [[sys.executable, SOURCES / "notified_app.py"], ["node", SOURCES / "notified_app.js"]]
+PATHS = {"PYTHONPATH": f"{TOOLS}/python"}
+PROGRAMS = {"redis-py": [sys.executable, SOURCES / "notified_app.py"], "ioredis": ["node", SOURCES / "notified_app.js"]}
 GROUPS = ("with", "without")
-# How many workers the programs start for a target: with default settings, and with a timeout.
-WORKERS = {"proxy": 9, "cluster": 6}
-WORKERS_WITH_TIMEOUT = 2
+# How many workers a program starts for a target with default settings, including node-redis's. With a timeout, one.
+WORKERS = {"redis-py": {"proxy": 5, "cluster": 2}, "ioredis": {"proxy": 4, "cluster": 4}}
 # With the longer timeout, a busy machine causes no unplanned failover.
 OPTIONS = ["--io-threads", "1", "--appendonly", "yes", "--cluster-failover-timeout", "3000"]
 # A crash may or may not meet a request, and the outage may end just before or after a retry.
@@ -58,14 +54,14 @@ class CountError(Exception):
 class Group:
     """The workers of all libraries, either with or without notifications."""
 
-    def __init__(self, name, root, stack, targets, timeout):
+    def __init__(self, name, root, stack, programs, targets, timeout):
         self.name = name
         self.log = Path(root, f"{name}.log")
-        self.size = sum(WORKERS[kind] if timeout == "default" else WORKERS_WITH_TIMEOUT for kind in targets)
+        self.size = sum(WORKERS[each][kind] if timeout == "default" else 1 for each in programs for kind in targets)
         self.processes = []
         arguments = [name, timeout, *(f"{kind}:{port}" for kind, port in targets.items())]
         with self.log.open("a") as log:
-            for program in PROGRAMS:
+            for program in map(PROGRAMS.get, programs):
                 process = subprocess.Popen([*program, *arguments], env=os.environ | PATHS, stdout=log, process_group=0)
                 stack.callback(Application.stop, process)
                 self.processes.append(process)
@@ -93,8 +89,9 @@ class Group:
 class Comparison:
     """The nodes and clients of one scenario."""
 
-    def __init__(self, binary, port, root, stack):
+    def __init__(self, binary, programs, port, root, stack):
         self.binary = binary
+        self.programs = programs
         self.port = port
         self.root = root
         self.stack = stack
@@ -118,7 +115,7 @@ class Comparison:
         return nodes
 
     def start_clients(self, groups=GROUPS, timeout="default", **targets):
-        self.groups += [Group(name, self.root, self.stack, targets, timeout) for name in groups]
+        self.groups += [Group(name, self.root, self.stack, self.programs, targets, timeout) for name in groups]
 
     def await_recovery(self):
         with ThreadPoolExecutor() as pool:
@@ -227,7 +224,7 @@ def run_slow_failover(test):
     test.await_recovery()
     fail_over(successor)
     settle(nodes)
-    helped = [f"{library}/{port}/incr" for library in ("redis-py", "ioredis") for port in ("proxy", "data")]
+    helped = [f"{library}/{port}/incr" for library in test.programs for port in ("proxy", "data")]
     # Only timeouts count, because the data port refuses writes until its node is the primary again.
     with test.phase("failover", 0, helped, pattern="Timeout|timed out"):
         # A new primary holds writes until every proxy port has moved its clients, so a paused one delays the failover.
@@ -248,29 +245,28 @@ SCENARIOS = {
 }
 
 
-def run(name, binary, port):
+def run(name, binary, programs, port):
     root = tempfile.mkdtemp(prefix="nuthatch-maintenance-")
     print(f"{name} (a failure leaves its logs in {root})", flush=True)
     with ExitStack() as stack:
-        SCENARIOS[name](Comparison(binary, port, root, stack))
+        SCENARIOS[name](Comparison(binary, programs, port, root, stack))
     shutil.rmtree(root)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
+    parser.add_argument("--node", action="store_true", help="run node-redis and ioredis beside redis-py")
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--only", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
     choice.add_argument("--share", type=int, metavar="N", help="only the scenario that this number chooses")
     arguments = parser.parse_args()
-    install("rq")
-    if not (NODE_TOOLS / "node_modules/.package-lock.json").exists():
-        options = ["--prefix", NODE_TOOLS, "--no-audit", "--no-fund", "--ignore-scripts"]
-        subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
+    install("redis-py")
+    programs = list(PROGRAMS) if arguments.node else ["redis-py"]
     names = arguments.only if arguments.share is None else [list(SCENARIOS)[arguments.share % len(SCENARIOS)]]
     port = free_ports(PORTS)
     for name in names:
-        run(name, arguments.binary, port)
+        run(name, arguments.binary, programs, port)
 
 
 main()

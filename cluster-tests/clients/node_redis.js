@@ -1,25 +1,30 @@
-// Writes 120,000 keys and scans them with node-redis 4, which keeps a cursor in a double: 53 bits.
+// Writes keys and scans them with node-redis 4, which keeps a cursor in a double: 53 bits.
 //
-// usage: node node_redis.js PORT      (npm install redis@4)
+// usage: node node_redis.js PORT [KEYS]      (Debian's node-redis, or npm install redis@4)
 //
-// The server may be standalone or in a cluster.
+// The server may be standalone or in a cluster. With TLS_DIR set, it connects as tls_cluster.sh asks.
 const assert = require('node:assert/strict');
 const { randomUUID } = require('node:crypto');
+const { readFileSync } = require('node:fs');
 const { createClient, createCluster } = require('redis');
 
-const KEYS = 120_000;
+const KEYS = Number(process.argv[3] ?? 120_000);
 const BATCH = 1_000;
 
 async function main() {
-  const seed = { url: `redis://127.0.0.1:${process.argv[2]}` };
-  let client = await createClient(seed).connect();
+  const { TLS_DIR, REDIS_USER: username, REDIS_PASSWORD: password } = process.env;
+  const [ca, cert, key] = TLS_DIR ? ['ca.crt', 'tls.crt', 'tls.key'].map((name) => readFileSync(`${TLS_DIR}/${name}`)) : [];
+  const defaults = TLS_DIR ? { username, password, socket: { tls: true, ca, cert, key } } : {};
+  const seed = { ...defaults, socket: { ...defaults.socket, host: '127.0.0.1', port: Number(process.argv[2]) } };
+  let client = createClient(seed);
+  await client.connect();
   let primaries = [client];
   if ((await client.info('cluster')).includes('cluster_enabled:1')) {
     await client.disconnect();
-    client = createCluster({ rootNodes: [seed] });
+    client = createCluster({ rootNodes: [seed], defaults });
     await client.connect();
-    // `masters` lists a node once for each of its slot ranges.
-    primaries = await Promise.all([...new Set(client.masters)].map((node) => client.nodeClient(node)));
+    // Since 4.6, a node is listed once for each of its slot ranges.
+    primaries = await Promise.all([...new Set(client.getMasters())].map((node) => node.client));
   }
 
   // Half of the keys share a slot, so that cursors point both between slots and into one.

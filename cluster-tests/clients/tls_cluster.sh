@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Real clients against a TLS-only cluster with users, and replication with redis-server over TLS.
 #
-# usage: tls_cluster.sh BINARY FIRST_PORT REDIS_RS_SMOKE      (.ci/conformance installs the clients)
+# usage: tls_cluster.sh BINARY FIRST_PORT CLIENT...
 #
+# A client is a command line, which also gets a port and a number of keys. .ci/conformance and .ci/npm name them.
 # The certificates come from OpenSSL, through an intermediate CA. Each node has another key format, and all have CRLF files.
 set -euo pipefail
-here=$(realpath "$(dirname "$0")") binary=$(realpath "$1") first=$2 redis_rs=$(realpath "$3")
+caller=$PWD binary=$(realpath "$1") first=$2 clients=("${3:?name a client}" "${@:4}")
 work=$(mktemp -d)
 started=()
 finish() {
@@ -68,9 +69,9 @@ for port in "${ports[@]}"; do
 done
 
 export TLS_DIR=$work REDIS_USER=app REDIS_PASSWORD=app-password
-python3 "$here/redis_py.py" "$first" 2000
-node "$here/ioredis.js" "$first"
-"$redis_rs" "$first" 2000
+for client in "${clients[@]}"; do
+  env -C "$caller" sh -c "$client $first 2000"
+done
 
 # The key is in slot 0.
 cli -c -p "${ports[2]}" set '{06S}' moved >/dev/null

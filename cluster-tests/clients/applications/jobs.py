@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 SENTINEL_PORTS = [int(port) for port in os.environ.get("SENTINEL_PORTS", "").split()]
+SENTINELS = [("127.0.0.1", port) for port in SENTINEL_PORTS]
 PROXY_URL = f"redis://127.0.0.1:{os.environ.get('PROXY_PORT')}"
 HAS_DEFAULT_SETTINGS = "DEFAULT_SETTINGS" in os.environ
 

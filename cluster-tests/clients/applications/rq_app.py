@@ -8,7 +8,7 @@ from rq.cli.helpers import get_redis_from_config
 
 if jobs.SENTINEL_PORTS:
     SENTINEL = {
-        "INSTANCES": [("127.0.0.1", port) for port in jobs.SENTINEL_PORTS],
+        "INSTANCES": jobs.SENTINELS,
         "DB": 1,
         # A worker exits if it cannot record the end of a job.
         "CONNECTION_KWARGS": {"retry": Retry(ConstantBackoff(0.1), 100)},

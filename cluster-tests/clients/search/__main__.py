@@ -3,6 +3,7 @@
 `libraries` and `node` are our tests of the real libraries for Python and Node.js. `redis-py`, `redisvl` and `redis-om`
 come from the source packages on PyPI. The others are only in git: clone langgraph-redis, langchain-redis and
 valkey-search into the directory of --checkouts. expected.txt lists the tests that fail, each with its reason.
+`node` needs its packages in NODE_PATH, as .ci/npm provides them.
 """
 
 import argparse
@@ -13,7 +14,6 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import zlib
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -29,12 +29,9 @@ PACKAGES = [
 ]
 # Only the suites from git import these.
 MORE_PACKAGES = ["langchain", "langchain-openai", "langmem", "pytest-mock", "python-dotenv", "valkey"]
-NODE_PACKAGES = ["redis-om@0.4.7", "@langchain/redis@1.1.2", "@langchain/core@1.5.1", "redis@4.7.1"]
 MODEL = "Xenova/all-MiniLM-L6-v2"
 TOOLS = CACHE / "search"
 PYTHON = TOOLS / "bin" / "python"
-# Other versions get another directory.
-NODE_TOOLS = TOOLS / f"node-{zlib.crc32(repr(NODE_PACKAGES).encode()):08x}"
 # A busy machine must not time a query out.
 LONG_QUERIES = ("--search-timeout", "60000")
 
@@ -116,11 +113,7 @@ def expected_failures(suite: str) -> dict[str, list[str]]:
 
 def run_node(url: str) -> bool:
     """Returns whether every test passed."""
-    modules = NODE_TOOLS / "node_modules"
-    if not (modules / ".package-lock.json").exists():
-        options = ["--prefix", NODE_TOOLS, "--no-audit", "--no-fund", "--ignore-scripts"]
-        subprocess.run(["npm", "install", *options, *NODE_PACKAGES], check=True)
-    env = os.environ | {"NODE_PATH": str(modules), "REDIS_URL": url}
+    env = os.environ | {"REDIS_URL": url}
     command = ["node", "--test-reporter=spec", HERE / "node_libraries.js"]
     return subprocess.run(command, env=env, timeout=300).returncode == 0
 
@@ -164,7 +157,8 @@ def main():
     arguments = parser.parse_args()
     if {"langgraph", "langchain", "recorded"} & set(arguments.suites) and not arguments.checkouts:
         parser.error("this suite needs --checkouts")
-    install()
+    if arguments.suites != ["node"]:
+        install()
     if arguments.checkouts:
         pip("install", *MORE_PACKAGES)
     is_passed = True
