@@ -19,6 +19,7 @@
 //! are [`agreed`], [`cached`] counters go through the Rust client, [`observer`] and [`tally`] only look.
 
 pub mod agreed;
+pub mod attached;
 pub mod cached;
 pub mod caller;
 pub mod checkers;

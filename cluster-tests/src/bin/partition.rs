@@ -29,7 +29,7 @@ use nuthatch_cluster_tests::partition::page::summary::{self, Row};
 use nuthatch_cluster_tests::partition::run::run;
 use nuthatch_cluster_tests::partition::scenario::{self, Scenario};
 use nuthatch_cluster_tests::partition::wish::Wish;
-use nuthatch_cluster_tests::partition::{edn, interruption, page, report};
+use nuthatch_cluster_tests::partition::{attached, edn, interruption, page, report};
 
 /// Breaks a cluster of real servers while clients write and read.
 #[derive(Parser)]
@@ -44,6 +44,12 @@ enum Order {
     List,
     /// Runs one.
     Run(Box<Wish>),
+    /// Writes through the proxy ports that each line of standard input lists, then checks that nothing is lost or stale.
+    Attach {
+        /// A command that each connection sends first, such as AUTH. May be repeated.
+        #[arg(long, value_name = "COMMAND")]
+        handshake: Vec<String>,
+    },
     /// Judges a stored history.
     Check {
         /// The file.
@@ -80,6 +86,7 @@ fn main() -> ExitCode {
             Ok(true)
         }
         Order::Run(wish) => try_run(&wish),
+        Order::Attach { handshake } => attached::run(&handshake, &say),
         Order::Prove { histories } => Ok(prove(histories)),
         Order::Edn { history, registers, register } => export(&history, registers, register.as_deref()),
         Order::Report { directory } => summarise(&directory),

@@ -36,7 +36,8 @@ pub struct Caller {
     pub node: usize,
     is_fixed: bool,
     is_proxied: bool,
-    needs_capability: bool,
+    /// The commands that each new connection sends first.
+    handshake: Vec<Vec<String>>,
     patience: Duration,
     /// The nodes of its shard.
     members: Vec<usize>,
@@ -60,7 +61,7 @@ impl Caller {
             node,
             is_fixed,
             is_proxied: false,
-            needs_capability: false,
+            handshake: Vec::new(),
             patience,
             members,
             addresses,
@@ -89,7 +90,13 @@ impl Caller {
 
     /// In the single layout, asks for redirections: otherwise a replica would answer reads from its own copy.
     pub(super) fn for_layout(self, journal: &Journal) -> Self {
-        Self { needs_capability: journal.keys.is_single, ..self }
+        if journal.keys.is_single { self.with_handshake(&[SEE_CLUSTER.join(" ")]) } else { self }
+    }
+
+    /// Begins each connection with these commands, whose words are separated by spaces.
+    pub(super) fn with_handshake(self, commands: &[String]) -> Self {
+        let handshake = commands.iter().map(|line| line.split(' ').map(str::to_owned).collect()).collect();
+        Self { handshake, ..self }
     }
 
     /// Sends requests at once, and learns from what it hears; the replies, if none of them is an error.
@@ -160,11 +167,8 @@ impl Caller {
         }
         let mut connection =
             timeout(PATIENCE, Connection::open(self.addresses[self.node])).await.ok()?.ok()?;
-        if self.needs_capability {
-            let request = SEE_CLUSTER.map(str::to_owned).to_vec();
-            timeout(self.patience, connection.ask_all(&[request])).await.ok()?.ok()?;
-        }
-        Some(connection)
+        let replies = timeout(self.patience, connection.ask_all(&self.handshake)).await.ok()?.ok()?;
+        error_of(&replies).is_none().then_some(connection)
     }
 
     /// Another member of the shard is asked next.

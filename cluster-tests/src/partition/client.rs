@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use nuthatch_proto::resp::Frame;
-use tokio::time::{MissedTickBehavior, interval, interval_at};
+use tokio::time::{MissedTickBehavior, interval, interval_at, sleep};
 
 use super::caller::Caller;
 use super::history::{Action, Answer, Operation};
@@ -18,6 +18,7 @@ use super::journal::Journal;
 use super::keys::{Key, Share, unique};
 use super::transaction::Kind;
 use super::workload::turn;
+use crate::conformance::Trouble;
 use crate::sim::random::Random;
 
 /// See the module.
@@ -77,6 +78,20 @@ impl Client {
         }
     }
 
+    /// Reads each key, and repeats a read that fails, for up to `timeout`.
+    pub(super) async fn read_back(mut self, keys: Vec<Key>, timeout: Duration) -> Result<(), Trouble> {
+        for key in keys {
+            let began = Instant::now();
+            while self.ask(Action::Read, key, None).await != Answer::Ok {
+                if began.elapsed() > timeout {
+                    return Err(Trouble(format!("{} cannot be read back", key.text())));
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+        Ok(())
+    }
+
     fn next_record(&mut self) -> Key {
         while !self.share.has(Key::record(self.id, self.attempts)) {
             self.attempts += 1;
@@ -89,7 +104,8 @@ impl Client {
         self.attempts += 1;
         let mut key = self.journal.keys.draw(None, &self.share, &mut self.random);
         if self.random.chance(500) {
-            return self.ask(Action::Read, key, None).await;
+            self.ask(Action::Read, key, None).await;
+            return;
         }
         if self.random.chance(500) {
             key = self.next_record();
@@ -97,7 +113,7 @@ impl Client {
         self.ask(Action::Write, key, Some(unique(self.id, self.attempts))).await;
     }
 
-    async fn ask(&mut self, action: Action, key: Key, written: Option<u64>) {
+    async fn ask(&mut self, action: Action, key: Key, written: Option<u64>) -> Answer {
         let (node, from) = (self.caller.node, self.journal.now());
         let request = match written {
             Some(value) => vec!["SET".to_owned(), key.text(), value.to_string()],
@@ -111,5 +127,6 @@ impl Client {
         };
         let (value, to) = (written.or(read), self.journal.now());
         self.journal.note(Operation { client: self.id, node, action, key, value, from, to, answer });
+        answer
     }
 }
