@@ -353,6 +353,24 @@ impl<P: Process> Budget<P> {
         self.plan.allowance.get().saturating_sub(self.data() + self.backlog())
     }
 
+    /// Counts a file in memory as [`Limits::external`] until the next measurement. Returns `false` if the data would have to give way.
+    pub fn charge_file(&self, bytes: u64) -> bool {
+        let before = self.limits();
+        if before.container == UNLIMITED || before.process > before.container {
+            return true;
+        }
+        let after = Limits { external: before.external + bytes, ..before };
+        let taken = before.within_container(before.process) - after.within_container(after.process);
+        let displaces_data = taken > 0 && taken + self.buffers() + after.step() > self.spare();
+        // The node does not shrink below its own share.
+        let is_too_large = after.external + Share::Own.of(after.container) > after.container;
+        if displaces_data || is_too_large {
+            return false;
+        }
+        self.configure(after);
+        true
+    }
+
     /// What stalled clients may hold: their share, or more while the data does not need it.
     #[inline]
     pub fn client_limit(&self) -> u64 {

@@ -392,6 +392,29 @@ fn a_full_cache_uses_most_of_its_limit_and_gives_way_to_its_container() {
 }
 
 #[test]
+fn files_in_memory_take_only_what_the_data_leaves_of_the_container() {
+    // The process's limit, its data, and the space for files, in MiB.
+    for (process, data, space) in
+        [(512, 0, 380..=384), (512, 300, 160..=190), (512, 512, 0..=8), (200, 200, 310..=320)]
+    {
+        let model = Model::with_limit(process * MIB, true);
+        model.configure(Limits { container: 512 * MIB, ..model.limits() });
+        model.settle();
+        if data == process {
+            model.fill();
+        } else {
+            model.allocate(data * MIB);
+        }
+        model.settle();
+        let held = model.data();
+        let files = (0..512).take_while(|_| model.charge_file(MIB)).count();
+        model.settle();
+        assert!(space.contains(&files) && model.data() == held, "{files} MiB: {model:?}");
+    }
+    assert!(Model::full(512 * MIB, true).charge_file(1024 * MIB), "it is in no container");
+}
+
+#[test]
 fn large_requests_take_turns_and_small_ones_pass_them() {
     use Admission::{Run, Wait};
     let model = Model::full(256 * MIB, true);

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, NamedTempFile};
 
+use crate::quota::charge_append;
+
 // Redis, which may share the directory, uses other names.
 const PREFIX: &str = "nuthatch-";
 const SUFFIX: &str = ".unfinished";
@@ -18,7 +20,10 @@ const LINKS_MAX: usize = 40;
 
 /// A file that is removed on drop unless it was persisted.
 #[derive(Debug)]
-pub struct TempFile(NamedTempFile);
+pub struct TempFile {
+    file: NamedTempFile,
+    len: u64,
+}
 
 impl TempFile {
     /// Creates one in `directory`, with the permissions of any new file.
@@ -37,31 +42,34 @@ impl TempFile {
             Builder::new().prefix(prefix).suffix(SUFFIX).permissions(permissions).tempfile_in(directory)?;
         // On a file system without locks `remove_unfinished` gets none either, and removes nothing.
         let _ = file.as_file().lock();
-        Ok(Self(file))
+        Ok(Self { file, len: 0 })
     }
 
     /// The open file.
     pub fn file(&self) -> &File {
-        self.0.as_file()
+        self.file.as_file()
     }
 
     /// The directory that it is in.
     #[doc(hidden)]
     pub fn directory(&self) -> &Path {
-        parent(self.0.path())
+        parent(self.file.path())
     }
 
     /// Atomically and durably replaces `path`, which is in the same directory.
     pub fn persist(self, path: &Path) -> io::Result<()> {
         self.file().sync_all()?;
-        self.0.persist(path)?;
+        self.file.persist(path)?;
         sync_parent(path)
     }
 }
 
 impl Write for TempFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.file().write(bytes)
+        charge_append(self.file(), self.len, bytes.len())?;
+        let written = self.file().write(bytes)?;
+        self.len += written as u64;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -163,7 +171,7 @@ mod tests {
     fn only_the_leftovers_of_the_named_file_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let paths = ["own.rdb", "other.rdb"].map(|name| directory.path().join(name));
-        let leftovers = paths.each_ref().map(|path| TempFile::beside(path).unwrap().0.keep().unwrap().1);
+        let leftovers = paths.each_ref().map(|path| TempFile::beside(path).unwrap().file.keep().unwrap().1);
         let in_progress = TempFile::beside(&paths[0]).unwrap();
         // As on NFS, no exclusive lock can be taken.
         let reader = File::open(&leftovers[0]).unwrap();

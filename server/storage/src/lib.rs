@@ -14,6 +14,7 @@ mod load;
 mod lock;
 mod log;
 mod owner;
+mod quota;
 mod snapshot;
 mod workers;
 
@@ -25,6 +26,7 @@ pub use load::{LoadProgress, Loader, Recovered};
 pub use lock::SnapshotLock;
 pub use log::{AppendLog, Durability, Event, Fsync, Rewrite, Status, Ticket};
 pub use owner::Owner;
+pub use quota::{charge_append, set_quota};
 #[doc(hidden)]
 pub use snapshot::{Batch, Spool};
 pub use snapshot::{Block, HISTORY_FIELD, Origin, SnapshotReader, SnapshotWriter};

@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, Read, Seek, Write};
 use nuthatch_config::Settings;
 use nuthatch_engine::{Engine, LoadError, Wanted};
 use nuthatch_proto::slot::Slot;
+use nuthatch_storage::charge_append;
 
 /// The temporary file cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +24,7 @@ pub(super) fn has_keys(engine: &Engine) -> bool {
 /// An unnamed file, which disappears with the process.
 pub(super) struct Staging {
     file: BufWriter<File>,
+    len: u64,
     write_error: Option<io::Error>,
 }
 
@@ -33,7 +35,7 @@ impl Staging {
             return None;
         }
         match tempfile::tempfile_in(&settings.dir).or_else(|_| tempfile::tempfile()) {
-            Ok(file) => Some(Self { file: BufWriter::new(file), write_error: None }),
+            Ok(file) => Some(Self { file: BufWriter::new(file), len: 0, write_error: None }),
             // A memory-only node on a read-only file system must still be able to resync.
             Err(error) => {
                 tracing::warn!(%error, "No writable directory to stage the snapshot in; deleting this node's data first");
@@ -50,6 +52,12 @@ impl Staging {
         wanted: Wanted,
     ) -> Result<(), LoadError> {
         engine.verify_rdb(Tee { input, staging: self }, wanted)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        charge_append(self.file.get_ref(), self.len, bytes.len())?;
+        self.len += bytes.len() as u64;
+        self.file.write_all(bytes)
     }
 
     /// The copy, positioned at its start.
@@ -69,10 +77,7 @@ struct Tee<'a, R> {
 impl<R: Read> Read for Tee<'_, R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let len = self.input.read(out)?;
-        self.staging
-            .file
-            .write_all(&out[..len])
-            .map_err(|error| self.staging.write_error.insert(error).kind())?;
+        self.staging.append(&out[..len]).map_err(|error| self.staging.write_error.insert(error).kind())?;
         Ok(len)
     }
 }

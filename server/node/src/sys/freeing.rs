@@ -59,6 +59,8 @@ impl Freeing {
     pub(crate) fn start(engine: Arc<Engine>, config: &Config) -> io::Result<Self> {
         allocator::purge_on_request();
         let control = Arc::new(Control::new(config));
+        let quota = Arc::clone(&control);
+        nuthatch_storage::set_quota(move |file, bytes| quota.charge_file(file, bytes));
         let mut reclaimer = Reclaimer::new(Arc::clone(&control));
         let ended = Arc::new(AtomicBool::new(false));
         let slots_move = Arc::new(AtomicBool::new(false));

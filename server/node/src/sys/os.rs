@@ -43,6 +43,7 @@ mod tests {
         ];
         let _ = [shorten_timer_slack, portable::shorten_timer_slack];
         let _ = [limit_unsent, portable::limit_unsent];
+        let _ = [is_in_memory, portable::is_in_memory];
         let _ = [exit_with_parent, portable::exit_with_parent];
         assert!([disable_huge_pages, portable::disable_huge_pages][1](true).is_ok());
         assert!([huge_pages_are_disabled, portable::huge_pages_are_disabled][1]().unwrap());

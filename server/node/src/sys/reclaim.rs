@@ -2,6 +2,8 @@
 //!
 //! It runs on the [freeing thread](super::freeing), in slices of up to about a millisecond.
 
+use std::fs::File;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -17,7 +19,7 @@ use parking_lot::Mutex;
 use super::defrag::{self, Pace, Scheduler};
 use super::memory::{self, BUDGET};
 use super::slabs::SLABS;
-use super::{allocator, clock, code_pages, compression};
+use super::{allocator, clock, code_pages, compression, os};
 
 /// How often free pages return to the system, and the cgroup's limit is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -133,6 +135,20 @@ impl Control {
         let mut options = self.options.lock();
         new.apply(BUDGET.limits());
         *options = new;
+    }
+
+    /// The quota of data files. One in memory can grow faster than the container is measured, so it is counted in advance.
+    pub(super) fn charge_file(&self, file: &File, bytes: u64) -> io::Result<()> {
+        if BUDGET.limits().container == UNLIMITED || !os::is_in_memory(file)? {
+            return Ok(());
+        }
+        // An older measurement must not replace the charge.
+        let _options = self.options.lock();
+        if BUDGET.charge_file(bytes) {
+            return Ok(());
+        }
+        let reason = "the file is on a tmpfs, and does not fit in the container's memory beside the data";
+        Err(io::Error::new(io::ErrorKind::StorageFull, reason))
     }
 
     pub(crate) fn note_activity(&self) {

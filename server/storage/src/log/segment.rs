@@ -14,6 +14,7 @@ use super::state::{Mark, State};
 use crate::directory::Directory;
 use crate::files::TempFile;
 use crate::frame::{HEADER_LEN, Header, file_header};
+use crate::quota::charge_append;
 
 /// A frame buffer keeps at most this much capacity between writes.
 const BUFFER_KEPT: usize = 1 << 20;
@@ -66,6 +67,7 @@ impl Segment {
 
     fn write_frame(&mut self) -> io::Result<()> {
         let Some(mark) = self.unwritten else { return Ok(()) };
+        charge_append(&self.file, self.len, self.frame.len())?;
         self.file.write_all_at(&self.frame, self.len)?;
         self.len += self.frame.len() as u64;
         (self.written, self.unwritten) = (mark, None);

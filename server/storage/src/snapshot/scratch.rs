@@ -8,6 +8,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
+use crate::quota::charge_append;
+
 const PAGE: usize = 32 * 1024;
 
 /// Bytes that a [`Scratch`] keeps.
@@ -71,7 +73,10 @@ impl Scratch {
             None => self.file.insert(tempfile::tempfile_in(&self.directory)?),
         };
         let offset = self.free_pages.pop().unwrap_or(self.file_len);
-        self.file_len = self.file_len.max(offset + PAGE as u64);
+        if offset == self.file_len {
+            charge_append(file, offset, PAGE)?;
+            self.file_len += PAGE as u64;
+        }
         file.write_all_at(bytes, offset).map(|()| offset)
     }
 

@@ -1,6 +1,7 @@
 //! The Linux side of [`os`](super).
 
 use std::ffi::{OsStr, c_int};
+use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::os::linux::net::SocketAddrExt;
@@ -37,6 +38,11 @@ pub(crate) fn shorten_timer_slack() -> io::Result<()> {
 /// Limits the unsent bytes that the kernel queues for a TCP socket.
 pub(crate) fn limit_unsent(socket: &Socket, bytes: u32) -> io::Result<()> {
     socket.set_tcp_notsent_lowat(bytes)
+}
+
+/// Whether the file is on a tmpfs, whose pages count towards the cgroup's limit.
+pub(crate) fn is_in_memory(file: &File) -> io::Result<bool> {
+    Ok(i128::from(rustix::fs::fstatfs(file)?.f_type) == i128::from(libc::TMPFS_MAGIC))
 }
 
 /// Kills this process when its parent exits. The caller must then check that it has not exited already.

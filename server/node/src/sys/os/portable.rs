@@ -1,6 +1,7 @@
 //! The fallback of [`os`](super) for other Unix systems. What only tunes Linux does nothing.
 
 use std::ffi::{OsStr, c_int};
+use std::fs::File;
 use std::os::unix::net::SocketAddr;
 use std::time::Duration;
 use std::{io, thread};
@@ -34,6 +35,10 @@ pub(crate) fn shorten_timer_slack() -> io::Result<()> {
 
 pub(crate) fn limit_unsent(_socket: &Socket, _bytes: u32) -> io::Result<()> {
     Ok(())
+}
+
+pub(crate) fn is_in_memory(_file: &File) -> io::Result<bool> {
+    Ok(false)
 }
 
 pub(crate) fn exit_with_parent(parent: Pid) -> io::Result<()> {
