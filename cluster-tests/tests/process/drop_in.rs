@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
 
 use nuthatch_harness::{Kind, Peer, Server, eventually, free_port};
@@ -40,7 +41,7 @@ fn after_a_trial() -> Server {
 
 /// Removes the file, or with a final `*` all that begin so.
 fn remove_matching(pattern: &str) {
-    let directory = std::path::Path::new(pattern).parent().expect("a directory");
+    let directory = Path::new(pattern).parent().expect("a directory");
     for entry in fs::read_dir(directory).expect("it exists").flatten() {
         let path = entry.path().display().to_string();
         if path == pattern || pattern.strip_suffix('*').is_some_and(|start| path.starts_with(start)) {
@@ -74,6 +75,68 @@ fn what_redis_wrote_after_a_trial_is_never_passed_over() {
     node.kill();
     write(&node, REDIS_LOG, later_log);
     assert!(!node.spawn().unwrap().wait().success(), "{}", node.log());
+}
+
+/// A server under Redis's name, in a directory where Redis has logged one write.
+fn replacement_of_redis(folder: &Path) -> Server {
+    let link = folder.join("redis-server");
+    std::os::unix::fs::symlink(SERVER, &link).expect("a new link");
+    let options = ["--appendonly", "yes", "--save", "\"\""];
+    let mut node = Server::stopped(Kind::Peer, link.to_str().expect("a path in UTF-8"), &options);
+    fs::create_dir(node.dir().join("appendonlydir")).expect("a new directory");
+    write(&node, "appendonlydir/appendonly.aof.manifest", "file appendonly.aof.1.incr.aof seq 1 type i\n");
+    write(&node, REDIS_LOG, SET_STOCK);
+    node.restart();
+    node.await_reply("GET stock", "10");
+    node
+}
+
+fn stop(node: &mut Server) {
+    node.signal("TERM");
+    node.wait();
+}
+
+#[test]
+#[ignore = "needs Redis 7.0, Redis 8.8 and Valkey 9.1"]
+fn redis_takes_its_directory_back_with_every_write() {
+    for peer in [Peer::Redis7, Peer::Redis8, Peer::Valkey] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut node = replacement_of_redis(folder.path());
+        assert_eq!(node.run("INCR stock"), "11");
+        stop(&mut node);
+        node.restart();
+        node.await_reply("INCR stock", "12");
+        stop(&mut node);
+        node.set_binary(&peer.binary());
+        for stock in ["13", "14"] {
+            node.restart();
+            assert_eq!(node.run_after(&["LOADING"], "INCR stock"), stock);
+            stop(&mut node);
+        }
+        // A second move must not serve the data of the first.
+        node.set_binary(folder.path().join("redis-server").to_str().unwrap());
+        assert!(!node.spawn().unwrap().wait().success());
+        remove_matching(&format!("{}/appendonlydir/nuthatch*", node.dir().display()));
+        node.restart();
+        node.await_reply("GET stock", "14");
+    }
+}
+
+#[test]
+fn the_log_of_redis_is_set_aside_at_exit_unless_redis_still_writes_it() {
+    simulate!();
+    let later_log = [SET_STOCK, DECR_STOCK].concat();
+    for (name, log) in [(format!("{REDIS_LOG}.unused-1"), SET_STOCK), (REDIS_LOG.to_owned(), &later_log)] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut node = replacement_of_redis(folder.path());
+        let is_in_use = name == REDIS_LOG;
+        if is_in_use {
+            write(&node, REDIS_LOG, log);
+        }
+        stop(&mut node);
+        assert_eq!(fs::read_to_string(node.dir().join(name)).unwrap(), log);
+        assert_eq!(node.dir().join("appendonly.aof").exists(), !is_in_use, "{}", node.log());
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ pub(crate) mod permissions;
 pub(crate) mod persistence;
 pub(crate) mod pipe;
 pub(crate) mod rdb_version;
+pub(crate) mod redis_log;
 pub(crate) mod rewrites;
 pub(crate) mod snapshot;
 pub(crate) mod stream_position;

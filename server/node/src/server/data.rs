@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_config::Settings;
+use nuthatch_config::internal::Program;
 use nuthatch_storage::{Loader, Origin, follow_links, remove_unfinished, remove_unfinished_of};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
@@ -21,6 +22,7 @@ use crate::ops::save::{self, Purpose};
 use crate::ops::{self, append_log, libraries};
 use crate::state::Node;
 use crate::storage::load::{self, Source};
+use crate::storage::redis_log::RedisLog;
 use crate::storage::{permissions, stream_position};
 use crate::sys::clock;
 
@@ -99,6 +101,11 @@ fn load(node: &Node) -> Result<(), StartError> {
     remove_unfinished_of(&follow_links(&settings.dump_path()));
     let renames = &node.config.declared().renames;
     node.effects.feed.resize_backlog(settings.replication.backlog);
+    // Under its own name, the node may be on trial beside a running Redis.
+    let replaces_redis = node.config.program() == Program::RedisServer && !node.in_cluster();
+    if replaces_redis && settings.persistence.appendonly {
+        *node.persistence.redis_log.lock() = RedisLog::find(&settings);
+    }
     let source = load::load(&node.engine, &node.effects, &settings, renames, &node.persistence.loading)?;
     indexes::import::log_foreign(&node.engine.take_skipped_indexes().foreign);
     if let Some(Source { loaded, .. }) = &source {
@@ -197,10 +204,25 @@ pub(super) fn close(node: &Node, scripts_ended: bool) -> Result<(), StartError> 
         let failed = |source| StartError::File { option: "save", path: settings.dump_path(), source };
         save::save(node, Purpose::Exit).map_err(failed)?;
     }
+    if is_log_complete {
+        update_redis_log(node, &settings);
+    }
     disk.files.unlock_snapshot(None);
     closed.map_err(|source| StartError::File {
         option: "appendonly",
         path: settings.append_log_path(),
         source,
     })
+}
+
+/// The node's own files are complete by now, so a failure loses nothing.
+fn update_redis_log(node: &Node, settings: &Settings) {
+    let Some(log) = node.persistence.redis_log.lock().take() else { return };
+    let snapshot = |file| node.snapshots.take(file, || Ok(()), || Ok(node.snapshot_contents(None)));
+    match log.replace(settings, snapshot) {
+        Ok(()) => tracing::info!("Updated the append-only file of Redis. Delete it if you will not go back."),
+        Err(error) => {
+            tracing::warn!(%error, "Cannot update the append-only file of Redis, which is out of date")
+        }
+    }
 }

@@ -6,7 +6,7 @@
 //! the start, because running without it would end in overwriting it.
 
 mod foreign_files;
-mod redis_aof;
+pub(super) mod redis_aof;
 
 use std::fs;
 use std::path::{Path, PathBuf};

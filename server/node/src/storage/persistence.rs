@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::redis_log::RedisLog;
 use super::rewrites::Rewrites;
 use crate::sys::clock;
 
@@ -68,6 +69,8 @@ pub(crate) struct Persistence {
     pub(crate) save_at_exit: AtomicBool,
     /// A snapshot that was not loaded. It is moved aside instead of being overwritten.
     pub(crate) unloaded_dump: Mutex<Option<PathBuf>>,
+    /// The log of the Redis that this node replaces, as it was at startup.
+    pub(crate) redis_log: Mutex<Option<RedisLog>>,
     pub(crate) loading: LoadProgress,
     pub(crate) rewrites: Mutex<Rewrites>,
     /// `dir` when the options were last applied; `None` until the files are loaded. Locked while they are applied.

@@ -17,8 +17,8 @@ const LOG_PREFIX: &str = "nuthatch";
 
 /// A file, and when it was last written.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Written {
-    time: SystemTime,
+pub(in crate::storage) struct Written {
+    pub(in crate::storage) time: SystemTime,
     path: PathBuf,
 }
 

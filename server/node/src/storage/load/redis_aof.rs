@@ -1,4 +1,4 @@
-//! Finds and imports the append-only files that a Redis or Valkey left in the data directory. They are never modified.
+//! Finds and imports the append-only files that a Redis or Valkey left in the data directory.
 //!
 //! Redis 7 and later keep a directory with a manifest; Redis 6.2 keeps a single file.
 
@@ -23,14 +23,14 @@ use crate::storage::rdb_version;
 
 /// An append-only log written by Redis or Valkey.
 #[derive(Debug)]
-pub(super) struct RedisAof {
+pub(in crate::storage) struct RedisAof {
     /// The manifest, or the single file.
     pub(super) path: PathBuf,
     is_manifest: bool,
 }
 
 impl RedisAof {
-    pub(super) fn find(settings: &Settings) -> Option<Self> {
+    pub(in crate::storage) fn find(settings: &Settings) -> Option<Self> {
         let (directory, name) = (settings.append_log_path(), &settings.persistence.filename);
         let manifest = directory.join(format!("{name}.manifest"));
         // Parts that lost their manifest must stop the start, not be passed over.
@@ -42,7 +42,7 @@ impl RedisAof {
     }
 
     /// The newest of its files.
-    pub(super) fn last_written(&self, settings: &Settings) -> Option<Written> {
+    pub(in crate::storage) fn last_written(&self, settings: &Settings) -> Option<Written> {
         if !self.is_manifest {
             return Written::of(self.path.clone());
         }
@@ -118,7 +118,7 @@ fn has_parts(directory: &Path, log_name: &str) -> bool {
     entries.any(|entry| is_part(&entry.file_name().to_string_lossy(), log_name))
 }
 
-fn is_part(name: &str, log_name: &str) -> bool {
+pub(in crate::storage) fn is_part(name: &str, log_name: &str) -> bool {
     let part = name.strip_prefix(log_name).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
     matches!(part, Some((number, "base.rdb" | "base.aof" | "incr.aof")) if number.parse::<u64>().is_ok())
 }
