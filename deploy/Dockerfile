@@ -1,20 +1,16 @@
 # From the repository's root: docker build --build-arg NUTHATCH_BUILD=$(git rev-parse --short=8 HEAD) -f deploy/Dockerfile -t nuthatch .
 # Add `--target dropin` for the variant that replaces Redis's or Valkey's image.
 ARG BASE=debian:trixie-slim
-# The stage that provides the binary. deploy/release chooses `prebuilt`, with a context that holds it.
-ARG BINARY=compiled
+ARG RUST=rust:1-bookworm
 
-FROM rust:1-bookworm AS compiled
+FROM ${RUST} AS binary
 WORKDIR /source
 COPY . .
 ARG NUTHATCH_BUILD
-RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked \
-    && cp target/release/nuthatch .
-
-FROM scratch AS prebuilt
-COPY . /source
-
-FROM ${BINARY} AS binary
+# Set if the context holds the binary. A stage of its own would not do: without BuildKit, Docker builds unused stages too.
+ARG PREBUILT
+RUN [ -n "$PREBUILT" ] || { CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked \
+    && cp target/release/nuthatch .; }
 
 FROM ${BASE} AS common
 # The CA certificates are for backups to S3, and the client is for health checks.
