@@ -14,8 +14,8 @@ import tempfile
 from pathlib import Path
 
 from applications import CACHE
-from container import isolate
 from harness import LONG_LEASE, PROXY_OFFSET, call, settle, start_single
+from isolation import isolate
 
 # The library's package comes first.
 PACKAGES = {

@@ -19,7 +19,7 @@ from chart.objects import objects
 from chart.operations import cache, drain, rollback, rotation, scaling, stop, upgrade
 from chart.past import PAST_RELEASES, release_of
 from chart.templates import CHART
-from container import isolate
+from isolation import isolate
 
 SCENARIOS = {test.__name__: test for test in (objects, upgrade, rollback, drain, scaling, stop, rotation, cache)}
 

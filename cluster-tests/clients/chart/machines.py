@@ -6,7 +6,7 @@ import threading
 import time
 
 from chart.pod import Pod, files_of
-from container import run
+from isolation import run
 
 # Exists only between the test's own namespaces, which have no other link.
 SUBNET = "198.51.100"

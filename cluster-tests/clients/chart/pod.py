@@ -12,7 +12,7 @@ import threading
 import time
 
 from chart.control_plane import Conflict
-from container import PATH
+from isolation import PATH
 
 # Arguments: the root directory, the address, its last byte, USER:GROUP, fsGroup, the command.
 ENTER = """

@@ -1,0 +1,1 @@
+"""Tests of the images, the Compose files and the memory limit under Docker."""
