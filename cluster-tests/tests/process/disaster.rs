@@ -176,6 +176,25 @@ fn announced_host_names_heal_it_without_an_operator() {
 }
 
 #[test]
+fn a_node_that_has_moved_tells_a_named_seed_its_new_address() {
+    // Real time: a node finds its own address with a UDP socket, which simulations lack.
+    let options =
+        "--bind 127.0.0.1 127.0.0.2 --cluster-announce-ip 127.0.0.2 --cluster-failover-timeout 30000";
+    let mut nodes: [Server; 4] = shard(&Vec::from_iter(options.split(' ')));
+    for node in &mut nodes {
+        node.kill();
+        node.move_to_another_port();
+    }
+    let [seed, _, _, watcher] = &mut nodes;
+    seed.restart();
+    // Only the resolver understands this name. Unlike `localhost`, it has no IPv6 address.
+    watcher.set_options(&["--bind", "0.0.0.0", "--join", &format!("127.1:{}", seed.port)]);
+    watcher.restart();
+    eventually("the seed finds the watcher", || seed.log().contains("Found a member at a new address"));
+    assert!(seed.log().contains(&format!("node={} address=127.0.0.1:", watcher.id())), "{}", seed.log());
+}
+
+#[test]
 fn a_voter_restored_from_an_old_file_catches_up() {
     simulate!();
     let mut nodes = join(blank::<3>(&[]));

@@ -9,14 +9,20 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{MAX_NODES, Node, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::{MemberAddress, NodeAddress, ProbeRequest, ProbeResponse};
+use tokio::time::timeout;
 
+use super::join::resolve;
 use super::{Members, succession};
 use crate::transport::peers::PeerAddress;
+
+/// How long a slow name server can delay a probe or a registration.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn member<'a>(topology: &'a Topology, id: &[u8]) -> Option<&'a Node> {
     topology.node(NodeId(id.try_into().ok()?))
@@ -24,7 +30,7 @@ fn member<'a>(topology: &'a Topology, id: &[u8]) -> Option<&'a Node> {
 
 impl Members {
     /// The probe to send to `target`.
-    pub(super) fn probe_request(&self, target: &PeerAddress) -> ProbeRequest {
+    pub(super) async fn probe_request(&self, target: &PeerAddress) -> ProbeRequest {
         let view = self.views.get();
         let mut request = ProbeRequest { node_id: view.me.0.to_vec().into(), ..ProbeRequest::default() };
         if self.is_proxy_only {
@@ -36,7 +42,8 @@ impl Members {
         } else {
             let missing = view.topology.nodes().filter(|node| self.presence.is_missing(node.id));
             request.missing = missing.map(|node| node.id.0.to_vec().into()).collect();
-            request.address = Some(PeerAddress::from(&self.own_address(target.host.parse().ok())).into());
+            let towards = self.ip_to_route_to(target).await;
+            request.address = Some(PeerAddress::from(&self.own_address(towards)).into());
         }
         request
     }
@@ -81,11 +88,21 @@ impl Members {
     }
 
     /// The IP address of another member, by preference one that answers. The route to it gives this node's own.
-    pub(super) fn peer_ip(&self) -> Option<IpAddr> {
+    pub(super) async fn peer_ip(&self) -> Option<IpAddr> {
         let view = self.views.get();
-        let ip = |node: &Node| self.address_of(node).host.parse().or_else(|_| node.address.host.parse()).ok();
         let others = view.topology.nodes().filter(|node| node.id != view.me);
-        others.clone().filter(|node| self.presence.is_reachable(node.id)).chain(others).find_map(ip)
+        let peer = others.min_by_key(|node| !self.presence.is_reachable(node.id))?;
+        let ip = self.ip_to_route_to(&self.address_of(peer)).await;
+        ip.or(peer.address.host.parse().ok())
+    }
+
+    /// The peer's IP address, if this node needs the route to it to find its own.
+    /// After all members have moved, a seed's name may be the only valid address that this node has.
+    async fn ip_to_route_to(&self, peer: &PeerAddress) -> Option<IpAddr> {
+        if !self.announce.is_without_host() {
+            return None;
+        }
+        timeout(LOOKUP_TIMEOUT, resolve(peer)).await.ok()?
     }
 }
 

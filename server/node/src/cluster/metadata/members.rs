@@ -74,12 +74,12 @@ impl Members {
 
     /// Asks who is at that address.
     pub(crate) async fn probe(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
-        self.send_probe(target, with_logins(self.probe_request(target))).await
+        self.send_probe(target, with_logins(self.probe_request(target).await)).await
     }
 
     /// Like [`Self::probe`] where only a member's answer matters, so no password is sent.
     pub(crate) async fn probe_member(&self, target: &PeerAddress) -> Result<ProbeResponse, CallError> {
-        self.send_probe(target, Request::new(self.probe_request(target))).await
+        self.send_probe(target, Request::new(self.probe_request(target).await)).await
     }
 
     async fn send_probe(

@@ -31,7 +31,7 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
         let unknown = |view: &Arc<View>| !view.joining && !view.is_registered();
         let Ok(view) = views.wait_for(unknown).await.map(|view| Arc::clone(&view)) else { return };
         let group = view.topology.group();
-        let Some(address) = address(&shared.members, &view) else {
+        let Some(address) = address(&shared.members, &view).await else {
             begin_anew(&shared, group).await;
             continue;
         };
@@ -81,7 +81,7 @@ async fn is_announced(shared: &Shared) -> bool {
     if view.joining || !view.is_registered() {
         return false;
     }
-    let Some(address) = address(&shared.members, &view) else { return false };
+    let Some(address) = address(&shared.members, &view).await else { return false };
     if view.topology.node(view.me).is_some_and(|node| node.address == address) {
         return true;
     }
@@ -129,10 +129,12 @@ pub(crate) async fn be_witness(proposer: Arc<Proposer>) {
 
 /// The address to register with: configured, or the one the group knows if this machine still has it, or the one towards
 /// a peer. `None`: the group does not know the node at all.
-fn address(members: &Members, view: &View) -> Option<Address> {
+async fn address(members: &Members, view: &View) -> Option<Address> {
     let known = &view.topology.node(view.me)?.address.host;
-    let found = || if is_local(known) { known.clone() } else { members.own_address(members.peer_ip()).host };
-    Some(members.announce.address(found))
+    if members.announce.is_without_host() && !is_local(known) {
+        return Some(members.own_address(members.peer_ip().await));
+    }
+    Some(members.announce.address(|| known.clone()))
 }
 
 /// Begins anew when the group can do without the node, unless it has left that group by now (a reset does the same).
