@@ -5,11 +5,11 @@ import subprocess
 from harness import TIMEOUT, wait
 
 
-def check_clients(hosts, proxy_port, sentinel_port, environment, flags=()):
+def check_clients(hosts, proxy_port, sentinel_port, environment, flags=(), prefix=()):
     """Every host forwards. With a Sentinel port, every host also names a primary that acts as a standalone server."""
 
     def cli(host, port, words):
-        command = ["redis-cli", *flags, "-h", host, "-p", str(port), *words.split()]
+        command = [*prefix, "redis-cli", *flags, "-h", host, "-p", str(port), *words.split()]
         return subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT).split()
 
     def expect(host, port, words, reply):
