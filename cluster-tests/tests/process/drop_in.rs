@@ -118,7 +118,11 @@ fn redis_takes_its_directory_back_with_every_write() {
         assert!(!node.spawn().unwrap().wait().success());
         remove_matching(&format!("{}/appendonlydir/nuthatch*", node.dir().display()));
         node.restart();
-        node.await_reply("GET stock", "14");
+        node.await_reply("INCR stock", "15");
+        stop(&mut node);
+        node.set_binary(&peer.binary());
+        node.restart();
+        assert_eq!(node.run_after(&["LOADING"], "GET stock"), "15");
     }
 }
 

@@ -204,7 +204,7 @@ pub(super) fn close(node: &Node, scripts_ended: bool) -> Result<(), StartError> 
         let failed = |source| StartError::File { option: "save", path: settings.dump_path(), source };
         save::save(node, Purpose::Exit).map_err(failed)?;
     }
-    if is_log_complete {
+    if may_snapshot {
         update_redis_log(node, &settings);
     }
     disk.files.unlock_snapshot(None);

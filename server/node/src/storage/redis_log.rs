@@ -42,8 +42,7 @@ impl RedisLog {
         }
         file.persist(&path)?;
         let directory = settings.append_log_path();
-        for entry in fs::read_dir(&directory)? {
-            let entry = entry?;
+        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
             if is_part(&entry.file_name().to_string_lossy(), name) {
                 set_aside(&entry.path())?;
             }

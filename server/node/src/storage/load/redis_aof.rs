@@ -120,5 +120,8 @@ fn has_parts(directory: &Path, log_name: &str) -> bool {
 
 pub(in crate::storage) fn is_part(name: &str, log_name: &str) -> bool {
     let part = name.strip_prefix(log_name).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
-    matches!(part, Some((number, "base.rdb" | "base.aof" | "incr.aof")) if number.parse::<u64>().is_ok())
+    let is_numbered =
+        matches!(part, Some((number, "base.rdb" | "base.aof" | "incr.aof")) if number.parse::<u64>().is_ok());
+    // A single file that Redis has converted keeps its name.
+    is_numbered || name == log_name
 }
