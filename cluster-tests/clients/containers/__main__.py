@@ -23,8 +23,9 @@ for argument in sys.argv[1:] or [""]:
     name, _, number = argument.partition(":")
     tests = CHOICES.get(name) or sys.exit(USAGE)
     chosen += [tests[int(number) % len(tests)]] if number else tests
-# By default SIGTERM skips the cleanup.
-signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+# By default these skip the cleanup.
+for ending in signal.SIGTERM, signal.SIGHUP:
+    signal.signal(ending, lambda *_: sys.exit(1))
 for test in chosen:
     began = time.monotonic()
     with cleanup:

@@ -1,6 +1,7 @@
 """Runs full caches in containers with a memory limit. A test fails if the kernel kills a process, or a write fails."""
 
 import re
+from contextlib import contextmanager
 from functools import cached_property
 
 from containers.engine import IMAGE, Container, cleanup, docker, network
@@ -45,10 +46,19 @@ class Node(Container):
         assert self.info("evicted_keys") > 0, "the cache is not full"
         return self
 
-    def start_writers(self, count=100_000_000):
+    def start_writers(self, count):
         """Returns a container that writes small values."""
         command = f"redis-benchmark --csv -r 100000000 -n {count} -P 16 -c 4 -d 1000 -t set"
         return Container.start(IMAGE, command, network=f"container:{self.name}")
+
+    @contextmanager
+    def writing(self):
+        writers = self.start_writers(100_000_000)
+        evicted = self.info("evicted_keys")
+        wait("the writers evict", lambda: self.info("evicted_keys") > evicted)
+        yield
+        assert writers.inspect()["State"]["Running"], writers.log()
+        docker("kill", writers.name)
 
     def check_survival(self):
         assert self.inspect()["State"]["Running"], f"{self.inspect()['State']}\n{self.log()}"
@@ -65,10 +75,9 @@ def saves(mib, options=""):
     assert node.cli("eval 'return 1' 0") == "1"
     held = node.info("mem_data") >> 20
     assert held >= min(mib - 20, mib * 3 // 4), f"only {held} MiB of data in {mib} MiB"
-    writers = node.start_writers(100 * mib)
-    node.cli("-e bgsave")
-    wait("the save succeeds", lambda: node.info("rdb_saves") == 1, every=0.2)
-    writers.output(0)
+    with node.writing():
+        node.cli("-e bgsave")
+        wait("the save succeeds", lambda: node.info("rdb_saves") == 1, every=0.2)
     kept = node.info("mem_data") >> 20
     print(f"{mib} MiB hold {held} MiB of data, and {kept} MiB after a save")
     assert 2 * kept > held, "the save has evicted most keys"
@@ -92,12 +101,12 @@ def cpu_quota():
 
 
 def slow_readers():
-    """500 clients each ask for a page of 200 kB and stall, while writes go on."""
+    """500 clients ask for replies of 1 MB each and stall, while writes go on."""
     node = Node.limited(256).overfill()
-    node.client.shell("head -c 200000 /dev/zero | redis-cli -e -x set page")
-    connect = r"exec {fd}<>/dev/tcp/127.0.0.1/6379 && printf 'GET page\r\nGET page\r\n' >&$fd || exit"
+    node.cli("eval \"for i = 1, 1000 do redis.call('rpush', KEYS[1], string.rep('x', 1000)) end\" 1 page")
+    connect = r"exec {fd}<>/dev/tcp/127.0.0.1/6379 && printf 'LRANGE page 0 -1\r\n' >&$fd || exit"
     node.client.shell(f"for _ in {{1..500}}; do {connect}; done; sleep infinity &>/dev/null &")
-    assert node.info("total_connections_received") > 500
+    wait("the replies take memory", lambda: node.info("mem_buffers") > 16 << 20)
     node.start_writers(200_000).output(0)
     node.fill(64)
 
@@ -129,11 +138,9 @@ def resync():
     wait("the cluster forms", is_in_sync, every=0.5)
     [primary] = [node for node in nodes if node.cli("role").startswith("master")]
     primary.overfill()
-    writers = primary.start_writers()
-    nodes.append(start("fourth"))
-    wait("the replica has the data", lambda: nodes[3].info("mem_data") > 64 << 20 and is_in_sync(), every=0.5)
-    assert writers.inspect()["State"]["Running"], writers.log()
-    docker("kill", writers.name)
+    with primary.writing():
+        nodes.append(start("fourth"))
+        wait("the replica has the data", lambda: nodes[3].info("mem_data") > 64 << 20 and is_in_sync(), every=0.5)
     wait("the copies agree", lambda: len({node.cli("dbsize") for node in nodes}) == 1, every=0.5)
 
 
@@ -145,22 +152,32 @@ def tmpfs_save():
         assert node.cli("save") == "OK"
     node.fill(100)
     # A full cache evicts for the buffers of any save.
-    for evictable_mib in 0, 16:
+    for failures, evictable_mib in (1, 0), (2, 16):
         keys = int(node.cli("dbsize"))
         assert node.cli("save").startswith("ERR")
-        assert "container's memory" in node.log()
+        assert node.log().count("container's memory") == failures
         assert (keys - int(node.cli("dbsize"))) * VALUE_BYTES <= evictable_mib << 20
         assert node.shell("ls /data | grep -v lock") == "dump.rdb"
         node.overfill()
+    for limit in "0", "128mb":
+        node = Node.limited(128, f"server {CACHE} --memory-limit {limit}", TMPFS)
+        node.fill(20)
+        assert node.cli("save") == "OK"
+        node.fill(40)
+        assert node.cli("save").startswith("ERR")
 
 
 def tmpfs_log():
     """An append log in memory refuses writes as a full disk would."""
     node = Node.limited(128, f"server {CACHE} --appendonly yes --auto-aof-rewrite-percentage 0", TMPFS)
-    node.client.shell("timeout 20 redis-benchmark -n 1000000 -P 16 -c 4 -d 1000 -t set &>/dev/null &")
+    writers = Container.start(IMAGE, "redis-benchmark -n 999999 -P 16 -d 1000 -t set", network=f"container:{node.name}")
     wait("writes are refused", lambda: "aof_last_write_status:err" in node.cli("info persistence"), every=0.2)
     assert node.cli("set a b").startswith("MISCONF") and "container's memory" in node.log()
     assert node.cli("strlen key:__rand_int__") == "1000"
+    docker("rm", "--force", writers.name)
+    for value in "no", "yes":
+        node.cli(f"-e config set appendonly {value}")
+    node.client.await_check("redis-cli -e set a b")
 
 
 def start_dev(primaries):

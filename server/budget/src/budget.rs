@@ -356,9 +356,6 @@ impl<P: Process> Budget<P> {
     /// Counts a file in memory as [`Limits::external`] until the next measurement. Returns `false` if the data would have to give way.
     pub fn charge_file(&self, bytes: u64) -> bool {
         let before = self.limits();
-        if before.container == UNLIMITED || before.process > before.container {
-            return true;
-        }
         let after = Limits { external: before.external + bytes, ..before };
         let taken = before.within_container(before.process) - after.within_container(after.process);
         let displaces_data = taken > 0 && taken + self.buffers() + after.step() > self.spare();

@@ -411,7 +411,6 @@ fn files_in_memory_take_only_what_the_data_leaves_of_the_container() {
         model.settle();
         assert!(space.contains(&files) && model.data() == held, "{files} MiB: {model:?}");
     }
-    assert!(Model::full(512 * MIB, true).charge_file(1024 * MIB), "it is in no container");
 }
 
 #[test]

@@ -139,12 +139,19 @@ impl Control {
 
     /// The quota of data files. One in memory can grow faster than the container is measured, so it is counted in advance.
     pub(super) fn charge_file(&self, file: &File, bytes: u64) -> io::Result<()> {
-        if BUDGET.limits().container == UNLIMITED || !os::is_in_memory(file)? {
+        let Limits { process, container, .. } = BUDGET.limits();
+        if container == UNLIMITED || !os::is_in_memory(file)? {
             return Ok(());
         }
         // An older measurement must not replace the charge.
         let _options = self.options.lock();
-        if BUDGET.charge_file(bytes) {
+        // With a higher `memory-limit`, or none, the budget does not follow the container.
+        let fits = if process > container {
+            charged_to_cgroup() + bytes <= container
+        } else {
+            BUDGET.charge_file(bytes)
+        };
+        if fits {
             return Ok(());
         }
         let reason = "the file is on a tmpfs, and does not fit in the container's memory beside the data";
@@ -383,6 +390,13 @@ impl Reclaimer {
         self.idle_periods = if is_idle { self.idle_periods + 1 } else { 0 };
         self.idle_periods <= SETTLING_PERIODS || self.idle_periods.is_multiple_of(IDLE_PERIODS)
     }
+}
+
+/// What the container needs now: what the kernel cannot reclaim, and the running code.
+fn charged_to_cgroup() -> u64 {
+    let Some(directory) = CgroupUsage::directory() else { return 0 };
+    let usage = CgroupUsage::read(&directory);
+    usage.anonymous + usage.other + memory::resident_files()
 }
 
 /// The free bytes to return. A full cache keeps some, as far as its target allows, because it will soon need them.
