@@ -12,8 +12,6 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-import yaml
-
 from containers.engine import IMAGE, REPOSITORY, Compose, Container, cleanup, docker, network, run
 from deployed import check_clients
 from harness import TIMEOUT, wait
@@ -27,7 +25,8 @@ class Stack:
 
     def __init__(self, file, shard_sizes):
         path = REPOSITORY / "deploy" / file
-        self.services = yaml.safe_load(path.read_text())["services"]
+        original = Compose(path, environment={"NUTHATCH_PASSWORD": PASSWORD})
+        self.services = json.loads(original("config", "--format", "json"))["services"]
         self.shard_sizes = shard_sizes
         self.began = time.monotonic()
         # The networks outlive `down`, so that clients stay connected and the second one has another subnet.
