@@ -174,7 +174,7 @@ def tmpfs_log():
     wait("writes are refused", lambda: "aof_last_write_status:err" in node.cli("info persistence"), every=0.2)
     assert node.cli("set a b").startswith("MISCONF") and "container's memory" in node.log()
     assert node.cli("strlen key:__rand_int__") == "1000"
-    docker("rm", "--force", writers.name)
+    docker("rm", "--force", "--volumes", writers.name)
     for value in "no", "yes":
         node.cli(f"-e config set appendonly {value}")
     node.client.await_check("redis-cli -e set a b")
