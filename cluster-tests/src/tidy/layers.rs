@@ -55,7 +55,6 @@ const LAYERS: &[(&str, &[&str], &[&str])] = &[
             "http",
             "server",
             "cli",
-            "compat",
         ],
     ),
     (NODE, &["cluster"], &["shard", "metadata", "replication", "control"]),

@@ -9,7 +9,7 @@ use nuthatch_proto::internal::command_table::{
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 
-use crate::{LIST_MAX, RuleError, Violation};
+use crate::{Denial, LIST_MAX, RuleError};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Databases {
@@ -38,12 +38,12 @@ impl Databases {
 
     /// Checks a request of a connection that has selected `db`.
     #[inline]
-    pub(crate) fn check(&self, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
+    pub(crate) fn check(&self, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
         if self.is_all() {
             return Ok(());
         }
         if reaches_all(spec) || (!self.contains(db) && reaches_selected(spec)) {
-            return Err(Violation::Database(0));
+            return Err(Denial::Database(0));
         }
         let is_denied = |&position: &usize| {
             let number = args.get(position).and_then(parse_integer).and_then(|db| db.try_into().ok());
@@ -54,7 +54,7 @@ impl Databases {
         } else {
             named(spec).iter().copied().find(is_denied)
         };
-        denied.map_or(Ok(()), |position| Err(Violation::Database(position)))
+        denied.map_or(Ok(()), |position| Err(Denial::Database(position)))
     }
 }
 

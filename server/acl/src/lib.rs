@@ -6,13 +6,10 @@
 
 mod basic;
 mod commands;
-mod compat;
 mod databases;
 mod denial;
 mod error;
 pub mod file;
-#[doc(hidden)]
-pub mod internal;
 mod password;
 mod patterns;
 mod rename;
@@ -24,8 +21,8 @@ mod tests;
 mod user;
 
 pub use basic::basic_credentials;
-pub use compat::{commands_in, full_name};
-pub use denial::{Denial, Violation};
+pub use commands::{commands_in, full_name};
+pub use denial::Denial;
 pub use error::{Error, RuleError};
 pub use password::PasswordHash;
 pub use rename::{DuplicateName, Renames, Resolved};

@@ -10,7 +10,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use crate::commands::Commands;
 use crate::databases::Databases;
 use crate::patterns::{Access, Pattern};
-use crate::{Denial, Options, RuleError, Violation, is_separator, push_bounded, request, words};
+use crate::{Denial, Options, RuleError, is_separator, push_bounded, request, words};
 
 /// One set of permissions. A request is allowed if one selector of its user allows all of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,13 +121,8 @@ impl Selector {
     }
 
     #[inline]
-    pub(crate) fn check_in(&self, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
+    pub(crate) fn check(&self, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
         self.databases.check(db, spec, args)?;
-        self.check(spec, args).map_err(Violation::Other)
-    }
-
-    #[inline]
-    fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
         if !self.commands.allows(spec, args) {
             return Err(Denial::Command);
         }

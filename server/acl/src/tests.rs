@@ -14,7 +14,7 @@ fn check(user: &User, request: &str) -> Result<(), Denial> {
     let args: OwnedArgs = request.split(' ').collect();
     let args = args.as_args();
     let spec = lookup(args.at(0)).expect("a command");
-    internal::check(user, args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec), args)
+    user.check(0, args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec), args)
 }
 
 #[test]

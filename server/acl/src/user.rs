@@ -10,8 +10,8 @@ use nuthatch_proto::resp::Args;
 
 use crate::patterns::Access;
 use crate::{
-    Denial, Dialect, Error, Options, PasswordHash, RuleError, Selector, Violation, is_separator,
-    push_bounded, request, words,
+    Denial, Dialect, Error, Options, PasswordHash, RuleError, Selector, is_separator, push_bounded, request,
+    words,
 };
 
 const NAME_MAX: usize = 256;
@@ -171,10 +171,10 @@ impl User {
         db: usize,
         spec: &CommandSpec,
         args: Args<'_>,
-        mut furthest: Violation,
-    ) -> Result<(), Violation> {
+        mut furthest: Denial,
+    ) -> Result<(), Denial> {
         for selector in &self.selectors {
-            let Err(denial) = selector.check_in(db, spec, args) else { return Ok(()) };
+            let Err(denial) = selector.check(db, spec, args) else { return Ok(()) };
             furthest = furthest.max(denial);
         }
         if spec.flags.contains(Flags::NO_AUTH) { Ok(()) } else { Err(furthest) }
@@ -239,49 +239,43 @@ impl User {
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
-}
 
-/// Checks a request in database 0. `spec` is the subcommand's, if there is one.
-#[inline]
-pub fn check(user: &User, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
-    check_in(user, 0, spec, args).map_err(|violation| violation.denial().unwrap_or(Denial::Command))
-}
+    /// Checks a request of a connection that has selected `db`. `spec` is the subcommand's, if there is one.
+    #[inline]
+    pub fn check(&self, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
+        self.root.check(db, spec, args).or_else(|denial| self.check_selectors(db, spec, args, denial))
+    }
 
-/// Checks a request of a connection that has selected `db`.
-#[inline]
-pub fn check_in(user: &User, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
-    user.root.check_in(db, spec, args).or_else(|denial| user.check_selectors(db, spec, args, denial))
-}
+    /// Whether one selector allows the request, and access to every key under every prefix.
+    pub fn may_access_prefixes(
+        &self,
+        db: usize,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        prefixes: &[Vec<u8>],
+        writes: bool,
+    ) -> bool {
+        let needed = if writes { Access::FULL } else { Access::READ };
+        [&self.root].into_iter().chain(&self.selectors).any(|selector| {
+            selector.check(db, spec, args).is_ok()
+                && prefixes.iter().all(|prefix| selector.covers_prefix(prefix, needed))
+        })
+    }
 
-/// Whether one selector allows the request, and access to every key under every prefix.
-pub fn may_access_prefixes(
-    user: &User,
-    db: usize,
-    spec: &CommandSpec,
-    args: Args<'_>,
-    prefixes: &[Vec<u8>],
-    writes: bool,
-) -> bool {
-    let needed = if writes { Access::FULL } else { Access::READ };
-    [&user.root].into_iter().chain(&user.selectors).any(|selector| {
-        selector.check_in(db, spec, args).is_ok()
-            && prefixes.iter().all(|prefix| selector.covers_prefix(prefix, needed))
-    })
-}
+    /// The commands and categories in the user's rules that this server lacks.
+    pub fn ignored_rules(&self) -> impl Iterator<Item = &str> {
+        iter::once(&self.root).chain(&self.selectors).flat_map(|selector| selector.commands.ignored_rules())
+    }
 
-/// The commands and categories in the user's rules that this server lacks.
-pub fn ignored_rules(user: &User) -> impl Iterator<Item = &str> {
-    iter::once(&user.root).chain(&user.selectors).flat_map(|selector| selector.commands.ignored_rules())
-}
-
-/// Whether it has read access to all keys that a request names, whoever may run that request.
-pub fn may_read_keys_of(user: &User, spec: &CommandSpec, args: Args<'_>) -> bool {
-    let check = |position, _| {
-        let is_readable = args.get(position).is_some_and(|key| user.may_read_key(key));
-        if is_readable { Ok(()) } else { Err(Denial::Key(position)) }
-    };
-    request::each_key(spec, args, check).is_ok()
-        && (request::sort_pattern(spec, args).is_none() || user.may_read_all_keys())
+    /// Whether it has read access to all keys that a request names, whoever may run that request.
+    pub fn may_read_keys_of(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
+        let check = |position, _| {
+            let is_readable = args.get(position).is_some_and(|key| self.may_read_key(key));
+            if is_readable { Ok(()) } else { Err(Denial::Key(position)) }
+        };
+        request::each_key(spec, args, check).is_ok()
+            && (request::sort_pattern(spec, args).is_none() || self.may_read_all_keys())
+    }
 }
 
 impl fmt::Display for User {

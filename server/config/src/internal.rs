@@ -77,7 +77,7 @@ impl Config {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.adaptations.clone();
         for (name, user) in &self.declared.users {
-            let ignored = Vec::from_iter(nuthatch_acl::internal::ignored_rules(user)).join(", ");
+            let ignored = Vec::from_iter(user.ignored_rules()).join(", ");
             if !ignored.is_empty() {
                 warnings.push(format!("user '{name}' has rules for what this server lacks: {ignored}"));
             }

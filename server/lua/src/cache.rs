@@ -179,33 +179,35 @@ impl Scripts {
         let cache = self.cache.lock();
         (cache.pinned.len() + cache.evictable.len(), cache.pinned_bytes + cache.evictable_bytes)
     }
-}
 
-/// What the script declares that a command runs, if it runs one and that declares something.
-pub fn declared_flags(scripts: &Scripts, handler: Handler, args: Args<'_>) -> Option<ScriptFlags> {
-    let Handler::Script(command) = handler else { return None };
-    match command {
-        ScriptCommand::Eval | ScriptCommand::EvalRo => source::declared(args.get(1)?),
-        ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => scripts.get(Digest::parse(args.get(1)?)?)?.flags,
-        ScriptCommand::FCall | ScriptCommand::FCallRo => scripts.functions.get(args.get(1)?)?.flags,
-        ScriptCommand::Load => None,
-    }
-}
-
-/// Whether a command runs a script whose text or arguments name a command on the whole keyspace, such as SCAN.
-pub fn names_keyspace_command(scripts: &Scripts, handler: Handler, args: Args<'_>) -> bool {
-    let (Handler::Script(command), Some(script)) = (handler, args.get(1)) else { return false };
-    let in_text = match command {
-        ScriptCommand::Eval | ScriptCommand::EvalRo => source::names_keyspace_command(script),
-        ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => Digest::parse(script)
-            .and_then(|digest| scripts.get(digest))
-            .is_some_and(|source| source.names_keyspace_command),
-        ScriptCommand::FCall | ScriptCommand::FCallRo => {
-            scripts.functions.get(script).is_some_and(|source| source.names_keyspace_command)
+    /// What the script declares that a command runs, if it runs one and that declares something.
+    pub fn declared_flags(&self, handler: Handler, args: Args<'_>) -> Option<ScriptFlags> {
+        let Handler::Script(command) = handler else { return None };
+        match command {
+            ScriptCommand::Eval | ScriptCommand::EvalRo => source::declared(args.get(1)?),
+            ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => {
+                self.get(Digest::parse(args.get(1)?)?)?.flags
+            }
+            ScriptCommand::FCall | ScriptCommand::FCallRo => self.functions.get(args.get(1)?)?.flags,
+            ScriptCommand::Load => None,
         }
-        ScriptCommand::Load => return false,
-    };
-    in_text || args.iter().skip(3).any(source::is_keyspace_command)
+    }
+
+    /// Whether a command runs a script whose text or arguments name a command on the whole keyspace, such as SCAN.
+    pub fn names_keyspace_command(&self, handler: Handler, args: Args<'_>) -> bool {
+        let (Handler::Script(command), Some(script)) = (handler, args.get(1)) else { return false };
+        let in_text = match command {
+            ScriptCommand::Eval | ScriptCommand::EvalRo => source::names_keyspace_command(script),
+            ScriptCommand::EvalSha | ScriptCommand::EvalShaRo => Digest::parse(script)
+                .and_then(|digest| self.get(digest))
+                .is_some_and(|source| source.names_keyspace_command),
+            ScriptCommand::FCall | ScriptCommand::FCallRo => {
+                self.functions.get(script).is_some_and(|source| source.names_keyspace_command)
+            }
+            ScriptCommand::Load => return false,
+        };
+        in_text || args.iter().skip(3).any(source::is_keyspace_command)
+    }
 }
 
 #[cfg(test)]
@@ -249,11 +251,8 @@ mod tests {
             ("redis.call('HSCAN', KEYS[1], t[KEYS[2]])", "", false),
         ] {
             let args: OwnedArgs = ["EVAL", text, "0", argument].iter().collect();
-            let found = names_keyspace_command(
-                &Scripts::default(),
-                Handler::Script(ScriptCommand::Eval),
-                args.as_args(),
-            );
+            let found = Scripts::default()
+                .names_keyspace_command(Handler::Script(ScriptCommand::Eval), args.as_args());
             assert_eq!(found, expected, "{text}");
         }
     }

@@ -16,11 +16,8 @@ mod cache;
 mod catalog;
 mod cjson;
 mod cmsgpack;
-mod compat;
 mod confinement;
 mod failure;
-#[doc(hidden)]
-pub mod internal;
 mod machine;
 mod output;
 mod packing;

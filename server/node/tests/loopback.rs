@@ -21,9 +21,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use nuthatch_config::{Config, Request};
 use nuthatch_harness::Connection as Client;
-use nuthatch_node::config::{Config, Request};
-use nuthatch_node::node::{Node, Prepared, StartError};
+use nuthatch_node::{Node, Prepared, StartError};
 
 /// The binary's own, which counts what is allocated.
 #[global_allocator]

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::Role;
-use nuthatch_node::raft_log::RaftLog;
+use nuthatch_node::RaftLog;
 
 use super::Nemesis;
 use crate::conformance::Trouble;

@@ -4,8 +4,7 @@ pub(crate) mod edit;
 
 use std::path::PathBuf;
 
-use nuthatch_acl::internal::{check_in, commands_in, explain_denial, full_name};
-use nuthatch_acl::{Selector, file};
+use nuthatch_acl::{Selector, commands_in, file, full_name};
 use nuthatch_config::{Config, replace_private_file};
 use nuthatch_proto::internal::command_table::{Acl, lookup};
 use nuthatch_proto::resp::number::parse_integer;
@@ -90,11 +89,9 @@ pub(super) fn dry_run(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
         None => return reply.error(&format!("ERR Command '{:.128}' not found", text(request.at(0)))),
     };
     let dialect = call.node.config.settings().acl.options.dialect;
-    match resolved.map(|spec| (spec, check_in(&user, call.session.db, spec, request))) {
+    match resolved.map(|spec| (spec, user.check(call.session.db, spec, request))) {
         Ok((_, Ok(()))) => reply.ok(),
-        Ok((spec, Err(denial))) => {
-            reply.bulk(explain_denial(denial, &name, spec, request, dialect).as_bytes())
-        }
+        Ok((spec, Err(denial))) => reply.bulk(denial.explain(&name, spec, request, dialect).as_bytes()),
         Err(error) => reply.error_bytes(&error),
     }
 }

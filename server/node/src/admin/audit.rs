@@ -1,7 +1,6 @@
 //! Records security events: administrative commands in the audit log, denials and failed logins there and in ACL LOG.
 
-use nuthatch_acl::internal::{denied_object, full_name};
-use nuthatch_acl::{Denial, Violation};
+use nuthatch_acl::{Denial, full_name};
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
@@ -90,16 +89,16 @@ pub(crate) fn denial(
     session: &Session,
     spec: &CommandSpec,
     args: Args<'_>,
-    denial: Violation,
+    denial: Denial,
     sender: Sender,
 ) {
-    let reason = match denial.denial() {
-        None => Reason::Database,
-        Some(Denial::Command) => Reason::Command,
-        Some(Denial::Key(_) | Denial::SortPattern(_)) => Reason::Key,
-        Some(Denial::Channel(_)) => Reason::Channel,
+    let reason = match denial {
+        Denial::Database(_) => Reason::Database,
+        Denial::Command => Reason::Command,
+        Denial::Key(_) | Denial::SortPattern(_) => Reason::Key,
+        Denial::Channel(_) => Reason::Channel,
     };
-    let (user, object) = (session.auth.user_name(), denied_object(denial, spec, args));
+    let (user, object) = (session.auth.user_name(), denial.object(spec, args));
     let shown = if reason == Reason::Command { Vec::new() } else { vec![object.clone()] };
     write(node, session, user, Outcome::Denied, full_name(spec), shown);
     // The log shows the client's line with the request that it has sent.

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use nuthatch_lua::internal::{declared_flags, names_keyspace_command};
 use nuthatch_lua::{ScriptFlags, Scripts};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{
@@ -25,7 +24,7 @@ use crate::sys::clock;
 /// which it is held.
 fn concern(spec: &CommandSpec, args: Args<'_>, scripts: &Scripts) -> Concern {
     let may = spec.flags.contains(Flags::WRITE) || spec.flags.contains(Flags::MAY_REPLICATE);
-    let declared = declared_flags(scripts, spec.handler, args);
+    let declared = scripts.declared_flags(spec.handler, args);
     match spec.handler {
         _ if may && !declared.is_some_and(|flags| flags.contains(ScriptFlags::NO_WRITES)) => Concern::Writes,
         Handler::Data(_)
@@ -79,7 +78,7 @@ pub(crate) fn is_held(
     // A script cannot wait once it runs, so one that will need all slots waits before it starts.
     let waits = |(spec, args): (&CommandSpec, Args<'_>)| {
         touches(pause, spec, args, concern)
-            || (names_keyspace_command(scripts, spec.handler, args) && pause.holds_slot(None))
+            || (scripts.names_keyspace_command(spec.handler, args) && pause.holds_slot(None))
     };
     waits((spec, args)) || queued.any(waits)
 }

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_acl::internal::may_access_prefixes;
-use nuthatch_acl::{Denial, Violation};
+use nuthatch_acl::Denial;
 use nuthatch_budget::Share;
 use nuthatch_engine::internal::check_paths;
 use nuthatch_proto::ids::NodeId;
@@ -59,8 +58,7 @@ fn check_access(
     let deletes_keys = spec.handler == Handler::Keyspace(C::FtDropIndex)
         && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"DD"));
     let is_permitted = |schema: &Arc<Schema>| {
-        may_access_prefixes(
-            &login.user,
+        login.user.may_access_prefixes(
             session.db,
             spec,
             args,
@@ -73,7 +71,7 @@ fn check_access(
     }
     let is_cursor = matches!(spec.handler, Handler::Keyspace(C::FtCursorRead | C::FtCursorDel));
     let position = if is_cursor { 2 } else { 1 };
-    audit::denial(node, session, spec, args, Violation::Other(Denial::Key(position)), sender);
+    audit::denial(node, session, spec, args, Denial::Key(position), sender);
     Err(format!(
         "NOPERM User {} has no permissions to access all keys under the index's prefixes",
         login.name()

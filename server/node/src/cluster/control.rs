@@ -36,7 +36,7 @@ use nuthatch_engine::Engine;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
-pub use self::handle::MetadataHandle;
+pub(crate) use self::handle::MetadataHandle;
 use self::service::ClusterPort;
 use super::metadata::announce::{Announce, Announced, InvalidAnnounce, LOOPBACK};
 use super::metadata::driver::{self, Driver, Fatal};
@@ -63,10 +63,10 @@ use crate::transport::secret::{InvalidSecret, Secret};
 use crate::transport::tls::Tls;
 
 /// The cluster port is so far above the port for clients, unless configured.
-pub const CLUSTER_PORT_OFFSET: u16 = 10_000;
+pub(crate) const CLUSTER_PORT_OFFSET: u16 = 10_000;
 
 /// What the control plane needs to start.
-pub struct ControlOptions {
+pub(crate) struct ControlOptions {
     /// Where the metadata file is kept. Must exist.
     pub directory: PathBuf,
     /// The bound sockets of the cluster port: as the port for clients is bound.
@@ -120,7 +120,7 @@ pub enum ControlError {
 }
 
 /// The running control plane. Dropping it does not stop it; [`Control::stop`] does.
-pub struct Control {
+pub(crate) struct Control {
     handle: MetadataHandle,
     thread: JoinHandle<()>,
     copies: JoinHandle<()>,
@@ -134,7 +134,7 @@ pub struct Control {
 ///
 /// # Errors
 /// If the metadata file cannot be used or the system refuses.
-pub fn start(options: ControlOptions) -> Result<Control, ControlError> {
+pub(crate) fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let seeds = options.join.iter().map(|seed| seed_address(seed));
     let seeds: Vec<_> = seeds.collect::<Result<_, _>>()?;
     options.announce.check()?;
@@ -342,12 +342,12 @@ fn bound_host(sockets: &[TcpListener]) -> Option<String> {
 impl Control {
     /// The way to it.
     #[must_use]
-    pub fn handle(&self) -> MetadataHandle {
+    pub(crate) fn handle(&self) -> MetadataHandle {
         self.handle.clone()
     }
 
     /// Stops it and waits until the disk is closed.
-    pub fn stop(self) {
+    pub(crate) fn stop(self) {
         self.handle.shared.replication.stop();
         if self.copies.join().is_err() {
             tracing::error!("The replication thread panicked");
@@ -364,8 +364,9 @@ impl Control {
 mod tests {
     use std::time::Duration;
 
+    use nuthatch_cluster::internal::TopologyChange;
     use nuthatch_cluster::replication::durability::Policy;
-    use nuthatch_cluster::topology::{Role, SlotRange, TopologyChange};
+    use nuthatch_cluster::topology::{Role, SlotRange};
     use nuthatch_engine::EngineOptions;
     use nuthatch_proto::ids::{LogIndex, NodeId};
     use tempfile::TempDir;
@@ -467,7 +468,7 @@ mod tests {
         async fn add_slots(&self, first: u16, last: u16) -> Result<LogIndex, ProposeError> {
             let ranges = vec![SlotRange::from_numbers(first, last).expect("slots")];
             let node = self.handle().view().me;
-            self.handle().propose(vec![TopologyChange::AddSlots { node, ranges }]).await
+            self.handle().commit(vec![TopologyChange::AddSlots { node, ranges }]).await
         }
 
         /// Waits for a view that is so; the limit only ends a test that has failed.
@@ -647,7 +648,7 @@ mod tests {
         let (group, node) = (founder.handle().topology().group(), founder.handle().view().me);
         let by = other.handle().view().me;
         let forget = TopologyChange::Forget { node, by };
-        other.handle().propose(vec![forget]).await.expect("it owns no slots");
+        other.handle().commit(vec![forget]).await.expect("it owns no slots");
         // As redis-cli does at once; who was forgotten is not alone before the other has taken over.
         founder.handle().reset(false).await.expect("the other takes over");
         founder.until("the forgotten begins anew", |view| view.topology.group() != group).await;

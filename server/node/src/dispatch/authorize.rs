@@ -2,7 +2,6 @@
 //!
 //! A blocked command is checked again by its `Letterbox`. For a user without restrictions each check is one branch.
 
-use nuthatch_acl::internal::denial_message;
 use nuthatch_config::Settings;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 
@@ -86,7 +85,7 @@ fn deny(
         ));
     };
     audit::denial(node, session, spec, args, denial, origin.sender());
-    let message = denial_message(denial, name, spec, args, settings.acl.options.dialect);
+    let message = denial.message(name, spec, args, settings.acl.options.dialect);
     Refusal::Denied(match origin {
         Origin::Client | Origin::Primary => format!("{} {message}", denial.code()),
         Origin::Transaction(_) => denial.exec_error(),

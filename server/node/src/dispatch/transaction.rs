@@ -236,9 +236,8 @@ impl<'a> Batch<'a> {
         let ran = node.engine.alone(&thread.seat, || {
             // Slots that are not shut now stay open until all has run.
             self.env.in_handover = node.pause.has_it_miss_slots(self.env.now);
-            let scans = |(spec, args): (&CommandSpec, _)| {
-                nuthatch_lua::internal::names_keyspace_command(&node.scripts, spec.handler, args)
-            };
+            let scans =
+                |(spec, args): (&CommandSpec, _)| node.scripts.names_keyspace_command(spec.handler, args);
             if self.env.in_handover && (queue.is_about_all_slots() || queue.requests().any(scans)) {
                 return Ok(self.session.retry(Condition::Unpaused));
             }

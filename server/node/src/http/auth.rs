@@ -43,8 +43,7 @@ impl Viewer {
     /// Whether the user may run a command without keys, named as in an ACL rule: `slowlog|get`.
     pub(super) fn may_run(&self, command: &str) -> bool {
         let words: OwnedArgs = command.split('|').collect();
-        command_of(words.as_args())
-            .is_some_and(|spec| nuthatch_acl::internal::check(&self.0, spec, words.as_args()).is_ok())
+        command_of(words.as_args()).is_some_and(|spec| self.0.check(0, spec, words.as_args()).is_ok())
     }
 
     pub(super) fn require(&self, command: &str) -> Result<(), Failure> {

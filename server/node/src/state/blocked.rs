@@ -6,7 +6,6 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use nuthatch_acl::internal::check_in;
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::{Mailbox, Outcome, Wait};
 use nuthatch_proto::ids::Timestamp;
@@ -157,7 +156,7 @@ impl Mailbox for Letterbox {
 
     fn is_revoked(&self) -> bool {
         let Some((login, db, spec, args)) = self.request.get() else { return false };
-        login.changed().is_some_and(|user| check_in(&user, *db, spec, args.as_args()).is_err())
+        login.changed().is_some_and(|user| user.check(*db, spec, args.as_args()).is_err())
     }
 
     fn resumed_rank(&self) -> Option<u64> {

@@ -10,8 +10,7 @@ pub(crate) mod wait;
 use std::mem;
 use std::sync::Arc;
 
-use nuthatch_acl::internal::check_in;
-use nuthatch_acl::{DEFAULT_USER, Violation};
+use nuthatch_acl::{DEFAULT_USER, Denial};
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_engine::Engine;
 use nuthatch_proto::internal::command_table::CommandSpec;
@@ -246,9 +245,9 @@ impl Session {
 
     /// Whether its user may run the request.
     #[inline]
-    pub(crate) fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Violation> {
+    pub(crate) fn check(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Denial> {
         let db = self.multi.queue.as_ref().and_then(|queue| queue.db).unwrap_or(self.db);
-        self.auth.restrictions().map_or(Ok(()), |login| check_in(&login.user, db, spec, args))
+        self.auth.restrictions().map_or(Ok(()), |login| login.user.check(db, spec, args))
     }
 
     /// Allows a replica to answer the client's reads, or forbids it.

@@ -14,7 +14,7 @@ pub struct InvalidSecret;
 
 /// What the nodes of one cluster share, or nothing.
 #[derive(Clone, Default)]
-pub struct Secret(Bytes);
+pub(crate) struct Secret(Bytes);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,7 +27,7 @@ impl Secret {
     ///
     /// # Errors
     /// If it cannot be sent as a header.
-    pub fn new(value: &str) -> Result<Self, InvalidSecret> {
+    pub(crate) fn new(value: &str) -> Result<Self, InvalidSecret> {
         if value.len() > 512 || !value.bytes().all(|b| b.is_ascii_graphic()) {
             return Err(InvalidSecret);
         }

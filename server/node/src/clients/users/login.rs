@@ -135,9 +135,7 @@ fn check_subscriptions(client: &Client, user: &User) {
     });
     // Monitors and replicas hear every database. The entry node checks a forwarded client.
     let may_run = |name: &[u8]| {
-        lookup(name).is_some_and(|spec| {
-            nuthatch_acl::internal::check(user, spec, OwnedArgs::default().as_args()).is_ok()
-        })
+        lookup(name).is_some_and(|spec| user.check(0, spec, OwnedArgs::default().as_args()).is_ok())
     };
     let overhears = user.is_confined()
         && client.forwarded.is_none()

@@ -159,9 +159,9 @@ fn may_join(
     }
     let meet = lookup(b"cluster").and_then(|cluster| cluster.subcommand(b"meet")).expect("a command");
     let may_meet = |name: &str, credential| {
-        users.verify(name, credential).is_some_and(|user| {
-            nuthatch_acl::internal::check(&user, meet, OwnedArgs::default().as_args()).is_ok()
-        })
+        users
+            .verify(name, credential)
+            .is_some_and(|user| user.check(0, meet, OwnedArgs::default().as_args()).is_ok())
     };
     let is_valid = |login: &PeerLogin| {
         may_meet(&login.user, Credential::Password(PasswordHash::of(login.password.as_bytes())))

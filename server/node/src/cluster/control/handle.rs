@@ -34,7 +34,7 @@ use crate::transport::peers::PeerAddress;
 
 /// What the node sees of the control plane; cheap to clone.
 #[derive(Clone)]
-pub struct MetadataHandle {
+pub(crate) struct MetadataHandle {
     pub(crate) shared: Arc<Shared>,
     /// Every batch of requests reads the view, and saves an indirection here.
     views: Arc<Views>,
@@ -55,7 +55,7 @@ impl MetadataHandle {
 
     /// The newest view. Take it once for what belongs together.
     #[must_use]
-    pub fn view(&self) -> Arc<View> {
+    pub(crate) fn view(&self) -> Arc<View> {
         self.views.get()
     }
 
@@ -67,13 +67,13 @@ impl MetadataHandle {
 
     /// The newest topology.
     #[must_use]
-    pub fn topology(&self) -> Arc<Topology> {
+    pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.views.get().topology)
     }
 
     /// What this node observes of the cluster itself, for the CLUSTER commands; `view` is the one they answer from.
     #[must_use]
-    pub fn observed(&self, view: &View) -> LocalView {
+    pub(crate) fn observed(&self, view: &View) -> LocalView {
         let shared = &self.shared;
         let others = view.topology.nodes().filter(|node| node.id != view.me);
         let mut peers =
@@ -169,7 +169,7 @@ impl MetadataHandle {
     }
 
     /// How far migrations are.
-    pub fn migrations(&self) -> &Migrations {
+    pub(crate) fn migrations(&self) -> &Migrations {
         &self.shared.migrations
     }
 
@@ -200,7 +200,7 @@ impl MetadataHandle {
 
     /// The views as they come.
     #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<View>> {
         self.shared.views.subscribe()
     }
 
@@ -223,7 +223,7 @@ impl MetadataHandle {
     ///
     /// # Errors
     /// If it is not there, may not, or did not answer in time. The text is the client's error.
-    pub async fn meet(&self, host: String, cluster_port: u16) -> Result<(), MeetError> {
+    pub(crate) async fn meet(&self, host: String, cluster_port: u16) -> Result<(), MeetError> {
         let target = PeerAddress::new(host, cluster_port);
         let name = target.to_string();
         let task = self.spawn(move |shared| async move { shared.membership.meet(&target).await });
@@ -254,7 +254,7 @@ impl MetadataHandle {
     ///
     /// # Errors
     /// If the cluster does not let it go, or nothing was heard in time. The text is the client's error.
-    pub async fn reset(&self, hard: bool) -> Result<(), ProposeError> {
+    pub(crate) async fn reset(&self, hard: bool) -> Result<(), ProposeError> {
         let task = self.spawn(move |shared| async move { shared.membership.reset(hard).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))
     }

@@ -22,7 +22,7 @@ pub struct InvalidAnnounce(String);
 
 /// What the configuration says.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Announce {
+pub(crate) struct Announce {
     /// The host; without it, it is found out.
     pub host: Option<String>,
     /// The port for clients.

@@ -65,7 +65,7 @@ pub(crate) enum JoinError {
 
 /// Why CLUSTER MEET failed. `Display` is the error for the client, its code first.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MeetError {
+pub(crate) enum MeetError {
     /// Nobody is there; why.
     #[error("ERR No node answers at {0}: {1}")]
     Unreachable(String, String),

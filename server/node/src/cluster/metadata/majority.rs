@@ -13,7 +13,7 @@ const REMEDY: &str = "Start the missing nodes, use CLUSTER MEET if their address
 /// This node reaches too few voters for the metadata group to decide anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("The metadata group has no majority: {reachable} of {voters} voters are reachable. {REMEDY}")]
-pub struct NoMajority {
+pub(crate) struct NoMajority {
     reachable: usize,
     voters: usize,
 }

@@ -45,7 +45,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Why a proposal did not become part of the topology. `Display` is the error for the client, its code first.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
+pub(crate) enum ProposeError {
     /// The topology's rules refuse it.
     #[error("{0}")]
     Rejected(String),
@@ -97,7 +97,7 @@ impl ProposeError {
 
 /// Why a slot was not given away. `Display` is the error for the client, its code first.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum GiveError {
+pub(crate) enum GiveError {
     /// There are keys in it.
     #[error("ERR Can't assign hashslot {0} to a different node while I still hold keys for this hash slot.")]
     HasKeys(Slot),

@@ -31,7 +31,7 @@ use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefi
 use crate::sys::panics::caught;
 
 /// The file's name inside the node's directory.
-pub const FILE_NAME: &str = "metadata.redb";
+pub(crate) const FILE_NAME: &str = "metadata.redb";
 
 /// The highest format that this build reads. A file's format is its cluster's version, so an older release can open it
 /// until that version rises.

@@ -43,7 +43,7 @@ impl Clone for ViewGuard {
 
 /// This node and the cluster around it, at one moment.
 #[derive(Debug, Clone)]
-pub struct View {
+pub(crate) struct View {
     /// This node.
     pub me: NodeId,
     /// Its data directory.
@@ -82,7 +82,7 @@ impl View {
     /// Whether this node is a group of its own. One that its group has forgotten is not, however few the others are: it
     /// may be their only voter still.
     #[must_use]
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.topology.nodes().len() == 1 && self.topology.shard_of(self.me).is_some()
     }
 
@@ -94,13 +94,13 @@ impl View {
     /// Whether the group knows of this run of the process: before that it may serve nothing, because the group may
     /// still take the node for the one that held the data.
     #[must_use]
-    pub fn is_registered(&self) -> bool {
+    pub(crate) fn is_registered(&self) -> bool {
         self.standing.grant().is_some()
     }
 
     /// This node's own number in the metadata group.
     #[must_use]
-    pub fn raft_id(&self) -> Option<RaftId> {
+    pub(crate) fn raft_id(&self) -> Option<RaftId> {
         self.topology.node(self.me).map(|node| node.raft_id)
     }
 
@@ -169,7 +169,7 @@ pub(crate) struct MemberOptions {
 
 /// What of the configuration may change while the process lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// How long a node may be silent before it is shown as suspected.
     pub node_timeout: Duration,
     /// Serve no keys while a slot has no owner.

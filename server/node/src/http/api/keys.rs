@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use nuthatch_acl::internal::{full_name, may_read_keys_of};
+use nuthatch_acl::full_name;
 use nuthatch_proto::internal::command_table::Handler;
 use nuthatch_proto::internal::rpc::SlowCommandReport;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -81,8 +81,7 @@ fn request(entry: &SlowCommandReport, viewer: &Viewer) -> (String, Option<Vec<St
     let Some(spec) = command_of(args) else { return ("unknown".to_owned(), None) };
     let has_known_keys =
         matches!(spec.handler, Handler::Data(_)) && spec.arity_ok(args.len()) && !may_be_abridged(args);
-    let is_shown =
-        viewer.0.may_read_all_keys() || (has_known_keys && may_read_keys_of(&viewer.0, spec, args));
+    let is_shown = viewer.0.may_read_all_keys() || (has_known_keys && viewer.0.may_read_keys_of(spec, args));
     let name = full_name(spec);
     let arguments = is_shown.then(|| args.iter().skip(name.split('|').count()).map(text).collect());
     (name, arguments)

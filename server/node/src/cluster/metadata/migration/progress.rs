@@ -17,7 +17,7 @@ use crate::sys::clock;
 
 /// How far a side is with a migration that is syncing.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// It has not begun here, or this node is neither side.
     #[default]
     Syncing,
@@ -35,7 +35,7 @@ pub enum Stage {
 
 impl Stage {
     /// Its word for administrators.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Syncing => "syncing",
             Self::Waiting => "waiting",
@@ -49,7 +49,7 @@ impl Stage {
 
 /// The notes on one migration. Whoever moves its data writes the second part.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// When this node learnt of it; 0: not yet.
     pub begun: Timestamp,
     /// When its state was last another one, as this node learnt it.
@@ -73,16 +73,16 @@ pub struct Progress {
 
 /// The notes on all migrations.
 #[derive(Debug, Default)]
-pub struct Migrations(Mutex<BTreeMap<MigrationId, Progress>>);
+pub(crate) struct Migrations(Mutex<BTreeMap<MigrationId, Progress>>);
 
 impl Migrations {
     /// Changes the notes on a migration. To be called as often as one likes, not for each key.
-    pub fn note(&self, id: MigrationId, change: impl FnOnce(&mut Progress)) {
+    pub(crate) fn note(&self, id: MigrationId, change: impl FnOnce(&mut Progress)) {
         change(self.0.lock().entry(id).or_default());
     }
 
     /// The notes on a migration; blank if there are none.
-    pub fn get(&self, id: MigrationId) -> Progress {
+    pub(crate) fn get(&self, id: MigrationId) -> Progress {
         self.0.lock().get(&id).copied().unwrap_or_default()
     }
 
