@@ -8,11 +8,6 @@ fn main() {
     if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
         build.opt_level(1);
     }
-    println!("cargo::rustc-check-cfg=cfg(nuthatch_vendored_mlua)");
-    // mlua-sys sets this if it has compiled stock Lua.
-    if std::env::var_os("DEP_LUA_LIB").is_some() {
-        build.define("VENDORED_MLUA", None);
-    }
     // Lua checks for signed overflow after the fact, as in `unpack`. The compiler must not remove that (CVE-2025-46817).
     build.flag("-fwrapv");
     // On ARM, the compiler would fuse the multiplication and subtraction of `%`, which changes its result for large numbers.

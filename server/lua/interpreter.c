@@ -15,13 +15,6 @@
 #include "ldo.h"
 #include "lstate.h"
 
-/* Bytecode is not verified. Only a program's own states may load it. */
-#ifdef VENDORED_MLUA
-#define loadsbytecode(L) (!G(L)->issandbox)
-#else
-#define loadsbytecode(L) 0
-#endif
-
 /*
 ** C leaves the conversion of a number that is out of range undefined. Scripts
 ** get x86-64's results everywhere: ARM would print 0 for format('%x', -1).
@@ -198,16 +191,6 @@ static const char *readnothing (lua_State *L, void *data, size_t *size) {
 #include "lstrlib.c"
 #include "ltablib.c"
 
-/*
-** sandbox({}): marks the state as one that runs scripts. Returns nothing if mlua
-** is linked to another Lua, whose empty tables have a `dummynode' of their own.
-*/
-int nuthatch_sandbox (lua_State *L) {
-  if (hvalue(L->base)->node != dummynode) return 0;
-  G(L)->issandbox = 1;
-  return 1;
-}
-
 /* Tells the collector the limit that the allocator enforces. */
 void nuthatch_setheaplimit (lua_State *L, size_t bytes) {
   G(L)->heaplimit = bytes;
@@ -250,9 +233,6 @@ void nuthatch_setglobal (lua_State *L) {
   L->top -= 2;
 }
 
-/* A vendored mlua brings these libraries, which use only Lua's public API. */
-#ifndef VENDORED_MLUA
-
 static int os_clock (lua_State *L) {
   lua_pushnumber(L, (lua_Number)clock() / CLOCKS_PER_SEC);
   return 1;
@@ -273,5 +253,3 @@ int luaopen_io (lua_State *L) { return omitted(L); }
 int luaopen_debug (lua_State *L) { return omitted(L); }
 int luaopen_package (lua_State *L) { return omitted(L); }
 void luaL_openlibs (lua_State *L) { omitted(L); }
-
-#endif

@@ -39,7 +39,6 @@ const ARGS_STEP: usize = 1 << 20;
 // From `interpreter.c`.
 unsafe extern "C-unwind" {
     fn nuthatch_protect(state: *mut lua_State) -> c_int;
-    fn nuthatch_sandbox(state: *mut lua_State) -> c_int;
     fn nuthatch_setglobal(state: *mut lua_State);
     fn nuthatch_setheaplimit(state: *mut lua_State, bytes: usize);
     fn nuthatch_setongrowth(
@@ -147,16 +146,6 @@ pub(crate) struct Machine {
     /// Keeps `state` alive.
     lua: Lua,
     growth: Option<Rc<Growth>>,
-}
-
-/// Marks a new state as one that runs scripts. Fails on stock Lua, which the other functions of `interpreter.c` would corrupt.
-pub(crate) fn sandbox(lua: &Lua) -> mlua::Result<()> {
-    // SAFETY: it follows Lua's calling convention and gets a table. Until its check has passed, it reads only fields that stock
-    // Lua 5.1 has at the same offsets.
-    let is_patched: bool = unsafe { lua.create_c_function(nuthatch_sandbox) }?.call(lua.create_table()?)?;
-    let problem =
-        "mlua is linked to a Lua without the guards for scripts: link nuthatch-lua before any other Lua";
-    if is_patched { Ok(()) } else { Err(Error::runtime(problem)) }
 }
 
 /// Adds `call`, `pcall` and `acl_check_cmd` to the table `redis`, and replaces the generator in `math`.

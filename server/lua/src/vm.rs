@@ -143,7 +143,6 @@ impl Vm {
     pub fn new() -> Result<Self, Error> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        machine::sandbox(&lua)?;
         let exchange = Rc::<Exchange>::default();
         let server = server_table(&lua, Rc::clone(&exchange), api::table(&lua, &exchange)?)?;
         let prelude = lua.load(PRELUDE).set_name(failure::PRELUDE_NAME).set_mode(ChunkMode::Text);

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use mlua::{Lua, LuaOptions, StdLib};
-
 use super::Bench;
 use crate::{Catalog, RELOAD_TIMEOUT};
 
@@ -244,24 +242,6 @@ fn scripts_cannot_reach_the_system() {
         bench.check_contains(&format!("return {name}"), "nonexistent global variable");
     }
     bench.check("return next(os) == 'clock' and next(os, 'clock') == nil and os.clock() >= 0", ":1");
-}
-
-#[test]
-fn other_states_have_all_libraries_and_bytecode_only_with_a_vendored_mlua() {
-    let _beside = Bench::new();
-    let lua = Lua::new_with(StdLib::STRING | StdLib::OS, LuaOptions::new()).unwrap();
-    let is_vendored = cfg!(nuthatch_vendored_mlua);
-    // mlua panics if `package` is missing.
-    let opened = lua.load_std_libs(StdLib::IO).and_then(|()| lua.load_std_libs(StdLib::PACKAGE));
-    assert_eq!(opened.is_ok(), is_vendored);
-    for code in [
-        "local file = io.tmpfile() file:write(7) file:seek('set') return file:read('*n')",
-        "package.preload.seven = function() return 7 end return require('seven')",
-        "return os.date('!*t', 7).sec",
-        "return loadstring(string.dump(function() return 7 end))()",
-    ] {
-        assert_eq!(lua.load(code).eval::<i32>().ok(), is_vendored.then_some(7), "{code}");
-    }
 }
 
 #[test]
