@@ -4,7 +4,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_cluster::internal::receipts::{Findings, Floor, Receipt, Stamp};
+use nuthatch_cluster::forwarding::receipts::{Findings, Floor, Receipt, Stamp};
 use nuthatch_engine::internal::record::Group;
 use nuthatch_fuzz::fuzz_target;
 
@@ -46,7 +46,7 @@ fn check_replies(findings: &Findings) {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::internal::receipts::ShardEpoch;
+    use nuthatch_cluster::forwarding::receipts::ShardEpoch;
     use nuthatch_engine::internal::Effect;
     use nuthatch_engine::internal::record::append;
     use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};

@@ -6,7 +6,6 @@
 use std::convert::Infallible;
 
 use bytes::BytesMut;
-use nuthatch_cluster::internal::standby::generation_in_refusal;
 use nuthatch_cluster::replication::position::{EpochStart, History};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::Primary;
@@ -15,6 +14,7 @@ use nuthatch_cluster::standby::frame::{Batch, Body, FRAME_MAX, Frame, Request};
 use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::standby::position::{Lineage, shard_key};
 use nuthatch_cluster::standby::receiver::Receiver;
+use nuthatch_cluster::standby::refusal::generation_in_refusal;
 use nuthatch_cluster::standby::sender::Sender;
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::framing;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::receipts::{Floor, ShardEpoch};
+use nuthatch_cluster::forwarding::receipts::{Floor, ShardEpoch};
 use nuthatch_cluster::replication::answer::Seen;
 use nuthatch_cluster::replication::position::EpochStart;
 use nuthatch_cluster::replication::timing::Time;

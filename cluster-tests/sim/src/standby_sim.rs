@@ -9,16 +9,14 @@
 
 mod checks;
 mod cluster;
-mod compat;
-#[doc(hidden)]
-pub mod internal;
 mod link;
+mod options;
 mod shard;
 mod world;
 
 use nuthatch_proto::slot::Slot;
 
-pub use self::compat::{Mistake, Options, RUNS, Report, Scenario};
+pub use self::options::{Mistake, Options, RUNS, Report, Scenario};
 
 const SLOTS: usize = 4;
 

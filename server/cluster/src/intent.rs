@@ -5,8 +5,8 @@
 //! planned outside the log; the revision in `topology/intent` puts their proposals in one order.
 
 mod progress;
-pub(crate) mod reconcile;
-pub(crate) mod request;
+mod reconcile;
+mod request;
 #[cfg(test)]
 mod tests;
 
@@ -14,9 +14,8 @@ use std::cmp::Reverse;
 
 use nuthatch_proto::ids::NodeId;
 
-pub use self::reconcile::is_pending;
-pub use self::request::{RECENT_REMOVALS, Request};
-pub use crate::compat::planning::{Plan, Step, next_steps};
+pub use self::reconcile::{Step, is_pending, next_steps};
+pub use self::request::{Plan, RECENT_REMOVALS, Request};
 pub use crate::topology::intent::CONFLICT;
 use crate::topology::{Grant, Rejected, Shard, Topology};
 

@@ -7,12 +7,10 @@
 //! [`replication`] says who may serve a shard and what of it is committed; [`migration`] hands slots over between shards; [`routing`] answers a command's question;
 //! [`views`] draws the topology as Redis's CLUSTER commands show it. Which rule of all these a test breaks, [`mutation`] says.
 
-mod compat;
 pub mod endpoint;
 pub mod forwarding;
 pub mod intent;
-#[doc(hidden)]
-pub mod internal;
+mod known_error;
 pub mod metadata;
 pub mod migration;
 pub mod mutation;
@@ -24,4 +22,6 @@ pub mod routing;
 pub mod standby;
 pub mod topology;
 pub mod views;
-mod window;
+pub mod window;
+
+pub use self::known_error::KnownError;

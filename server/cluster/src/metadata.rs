@@ -40,7 +40,7 @@ mod ready;
 pub mod record;
 mod rollback;
 mod trail;
-pub(crate) mod vote;
+pub mod vote;
 pub mod wire;
 
 pub use guard::Implausible;

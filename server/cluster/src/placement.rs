@@ -5,17 +5,15 @@
 //! Both replicas need a full resync, so one swap runs at a time, and only while every
 //! copy in the cluster is in sync and no slots move.
 
-pub(crate) mod replicas;
-pub(crate) mod single;
-pub(crate) mod stopping;
+mod replicas;
+mod single;
+pub mod stopping;
 
 use std::collections::BTreeMap;
 
-pub use self::replicas::REPLICAS;
-pub use self::stopping::reason_to_stay;
-pub use crate::compat::planning::{assign_replicas, form_single_shard};
-use crate::internal::{TopologyChange, property};
-use crate::topology::{Grant, Migration, Node, RaftId, Shard, Topology};
+pub use self::replicas::{REPLICAS, assign_replicas};
+pub use self::single::form_single_shard;
+use crate::topology::{Grant, Migration, Node, RaftId, Shard, Topology, TopologyChange, property};
 
 /// The option, and the member setting, that names a node's machine.
 pub const MACHINE: &str = "cluster-announce-machine";
@@ -113,9 +111,8 @@ pub(crate) mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::internal::Property;
     use crate::topology::arbitrary::{after, alone, joiner, life, node_id};
-    use crate::topology::{ClusterVersion, Profile, Role, SlotRange};
+    use crate::topology::{ClusterVersion, Profile, Property, Role, SlotRange};
 
     pub(crate) fn apply(topology: Topology, changes: &[TopologyChange]) -> Topology {
         changes.iter().fold(topology, |topology, change| after(&topology, change).unwrap())

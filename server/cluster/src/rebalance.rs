@@ -202,10 +202,9 @@ mod tests {
     use proptest::sample::subsequence;
 
     use super::*;
-    use crate::internal::TopologyChange;
     use crate::migration::AT_ONCE;
     use crate::topology::arbitrary::{after, alone, joiner, node_id, shard_id};
-    use crate::topology::{AbortReason, MigrationState, Role};
+    use crate::topology::{AbortReason, MigrationState, Role, TopologyChange};
 
     /// So many nodes, each a shard; the slots are given out as the ring says.
     pub(super) fn cluster(nodes: u8) -> Topology {

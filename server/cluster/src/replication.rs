@@ -31,7 +31,7 @@ pub mod answer;
 pub mod disk;
 pub mod durability;
 mod failover;
-pub(crate) mod flow;
+pub mod flow;
 pub mod freshness;
 mod member;
 pub mod message;

@@ -188,9 +188,8 @@ mod tests {
     use nuthatch_proto::ids::LogIndex;
 
     use super::*;
-    use crate::internal::TopologyChange;
     use crate::topology::arbitrary::{address, after, alone, copied, joiner, node_id, restart, shard_id};
-    use crate::topology::{RESTART_EMPTY, Role, SlotRange};
+    use crate::topology::{RESTART_EMPTY, Role, SlotRange, TopologyChange};
 
     fn ranges(first: u16, last: u16) -> Vec<SlotRange> {
         vec![SlotRange::from_numbers(first, last).expect("a range")]
@@ -198,7 +197,7 @@ mod tests {
 
     fn join(topology: &Topology, number: u8, slots: Vec<SlotRange>) -> Topology {
         let change = TopologyChange::Join { joiner: joiner(number, slots), role: Role::Watcher };
-        topology.apply_change(LogIndex(topology.applied().0 + 1), &change).expect("joins")
+        topology.apply(LogIndex(topology.applied().0 + 1), &change).expect("joins")
     }
 
     #[track_caller]
@@ -280,8 +279,8 @@ mod tests {
         };
         let beforehand =
             TopologyChange::Config { key: RESTART_EMPTY.to_owned(), value: Some("yes".to_owned()) };
-        let allowed = whole.apply_change(LogIndex(49), &beforehand).expect("a setting");
-        let known = allowed.apply_change(LogIndex(50), &register).expect("registers");
+        let allowed = whole.apply(LogIndex(49), &beforehand).expect("a setting");
+        let known = allowed.apply(LogIndex(50), &register).expect("registers");
         let standing = Standing::new(&known, node_id(2), ProcessId([77; 16]), true);
         assert_eq!(route(&known, &standing, Slot::new(0).expect("a slot"), Access::default()), Route::Serve);
         check(&known, 3, true, &[(0, "MOVED 0 10.0.0.8:7008")]);

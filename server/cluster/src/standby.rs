@@ -9,15 +9,15 @@
 //!
 //! A complete copy is replaced only by a slot that descends from it (`ancestry`), or on an operator's command.
 
-pub(crate) mod ancestry;
+pub mod ancestry;
 pub mod checkpoint;
 pub mod frame;
-pub(crate) mod history;
+pub mod history;
 mod messages;
 pub mod pair;
 pub mod position;
 pub mod receiver;
-pub(crate) mod refusal;
+pub mod refusal;
 pub mod sender;
 pub mod slots;
 #[cfg(test)]

@@ -186,9 +186,8 @@ mod tests {
 
     use super::*;
     use crate::endpoint::EndpointType;
-    use crate::internal::TopologyChange;
     use crate::topology::arbitrary::{address, alone, copied, joiner, node_id};
-    use crate::topology::{Address, Joiner, ProcessId, Role};
+    use crate::topology::{Address, Joiner, ProcessId, Role, TopologyChange};
 
     /// Node 1 with slots 5-7 and 9, node 2 with a host name, the rest, and a link.
     fn world() -> (Topology, LocalView) {
@@ -201,9 +200,9 @@ mod tests {
             address: Address { host: "::1".into(), hostname: "two.example".into(), ..address(2) },
             ..joiner(2, vec![range(10, 16383)])
         };
-        let topology = alone().apply_change(LogIndex(2), &add).expect("adds");
+        let topology = alone().apply(LogIndex(2), &add).expect("adds");
         let join = TopologyChange::Join { joiner: two, role: Role::Watcher };
-        let topology = topology.apply_change(LogIndex(3), &join).expect("joins");
+        let topology = topology.apply(LogIndex(3), &join).expect("joins");
         let standing = Standing::new(&topology, node_id(1), ProcessId([1; 16]), true);
         let link =
             Link { outgoing: true, created: Timestamp(5), send_buffer_allocated: 9, send_buffer_used: 0 };

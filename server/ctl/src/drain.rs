@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use nuthatch_client::Frame;
-use nuthatch_cluster::internal::KnownError;
+use nuthatch_cluster::KnownError;
 use nuthatch_cluster::topology::Rejected;
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! Why a subcommand failed.
 
 use nuthatch_client::{Effect, ErrorKind};
-use nuthatch_cluster::internal::KnownError;
+use nuthatch_cluster::KnownError;
 
 use crate::output::Exit;
 

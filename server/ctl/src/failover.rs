@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use nuthatch_cluster::internal::KnownError;
+use nuthatch_cluster::KnownError;
 use serde::Serialize;
 
 use crate::Error;

@@ -197,7 +197,8 @@ impl Metadata {
         if let Some(outcome) = self.decided.get(&id) {
             return *outcome;
         }
-        let outcome = match self.apply(&proposed.change.clone().of_shard(self.now.shard.id)) {
+        let outcome = match self.apply(&TopologyChange::of_shard(self.now.shard.id, proposed.change.clone()))
+        {
             true => Outcome::Applied,
             false => Outcome::Refused,
         };

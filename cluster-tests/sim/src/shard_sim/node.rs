@@ -306,7 +306,7 @@ impl Process {
         if let Some(member) = &mut self.member {
             member.set_timings(current);
             if self.clearing.is_none() {
-                let change = view.topology.clear_former_timeout(node_id(place));
+                let change = TopologyChange::clear_former_timeout(&view.topology, node_id(place));
                 self.clearing = change.map(|change| (change, now.after(longest.promise_ms())));
             }
             if member.hands_over_in(&view.shard) {

@@ -236,7 +236,10 @@ impl World {
                         inputs.extend(self.is_up(fence.member.node).then_some(FailoverInput::Fenced(fenced)));
                     }
                     FailoverOutput::Propose(one) => {
-                        _ = self.propose(self.nodes[self.leader].id, vec![one.change.of_shard(id)])
+                        _ = self.propose(
+                            self.nodes[self.leader].id,
+                            vec![TopologyChange::of_shard(id, one.change)],
+                        )
                     }
                 }
             }

@@ -23,7 +23,7 @@ pub fn change(topology: &Topology, random: &mut Random) -> Option<TopologyChange
         let profile = Profile { zone: format!("zone-{}", node.0[0] / 3), ..Profile::default() };
         return Some(TopologyChange::SetProfile { node, profile });
     }
-    let raise = topology.next_version(|process| Some(supported(process)));
+    let raise = TopologyChange::next_version(topology, |process| Some(supported(process)));
     raise.or_else(|| copies::restart(topology, topology.nodes().find(|node| is_old(node))?.id, random))
 }
 

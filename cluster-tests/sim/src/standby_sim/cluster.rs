@@ -14,7 +14,7 @@ use nuthatch_cluster::topology::{
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::slot::Slot;
 
-use super::internal::Mistake;
+use super::options::Mistake;
 use super::shard::Shard;
 use super::slots;
 use crate::shard_sim::metadata::{joiner, node_id, registration};

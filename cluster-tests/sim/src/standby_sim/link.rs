@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 
-use nuthatch_cluster::internal::standby::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::Note;
 use nuthatch_cluster::standby::frame::{Batch, Request};
 use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::standby::receiver::Receiver;
+use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::standby::sender::Sender;
 use nuthatch_proto::slot::Slot;
 
 use super::checks::Checker;
-use super::internal::{Mistake, Report};
+use super::options::{Mistake, Report};
 use super::shard::{Entry, Record, Shard};
 use super::{SLOTS, slots};
 use crate::sim::random::Random;

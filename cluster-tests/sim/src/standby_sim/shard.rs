@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use nuthatch_cluster::internal::standby::Ancestry;
 use nuthatch_cluster::replication::position::{History, Log};
 use nuthatch_cluster::standby::Primary;
+use nuthatch_cluster::standby::ancestry::Ancestry;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State, Table};
 use nuthatch_cluster::standby::position::Lineage;
 use nuthatch_cluster::topology::MigrationId;
@@ -12,7 +12,7 @@ use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 use nuthatch_proto::slot::Slot;
 
 use super::cluster::View;
-use super::internal::Mistake;
+use super::options::Mistake;
 use super::{SLOTS, slots};
 
 /// Appends a number to a slot, or empties it.

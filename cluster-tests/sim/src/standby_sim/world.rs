@@ -7,13 +7,13 @@ use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::{Note, State};
 use nuthatch_cluster::standby::pair::{Pair, Role, Step};
 use nuthatch_cluster::standby::position::shard_key;
-use nuthatch_cluster::topology::{AbortReason, TopologyChange};
+use nuthatch_cluster::topology::{AbortReason, Property, TopologyChange};
 use nuthatch_proto::slot::Slot;
 
 use super::checks::Checker;
 use super::cluster::Cluster;
-use super::internal::{Mistake, Options, Report, Scenario};
 use super::link::{Follower, Limits};
+use super::options::{Mistake, Options, Report, Scenario};
 use super::shard::{Entry, Shard};
 use super::{RUNS, SLOTS, slots};
 use crate::events::Trace;
@@ -321,7 +321,7 @@ impl World {
     }
 
     fn commit(&mut self, side: usize, pair: Pair) {
-        if self.clusters[side].propose(pair.change()) {
+        if self.clusters[side].propose(Property::Pair(pair).into()) {
             self.trace.record(self.now, || format!("cluster {side} commits {pair}"));
             if side != self.active && pair.role == Role::Active && pair.generation >= self.checker.forced {
                 self.active = side;

@@ -30,7 +30,7 @@ fn every_rule_is_missed_when_it_is_taken_away() {
 /// Slots that are replicated to another cluster.
 mod standby {
     use nuthatch_sim::sim::seeds::variable;
-    use nuthatch_sim::standby_sim::internal::{Mistake, Options, RUNS, Report, Scenario};
+    use nuthatch_sim::standby_sim::{Mistake, Options, RUNS, Report, Scenario};
 
     const SEEDS: u64 = 60;
 

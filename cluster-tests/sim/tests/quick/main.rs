@@ -30,7 +30,7 @@ fn a_migration_loses_no_write() {
 
 #[test]
 fn a_standby_holds_correct_copies() {
-    let total = standby_sim::internal::RUNS.check_seeds(SEEDS, Default::default());
+    let total = standby_sim::RUNS.check_seeds(SEEDS, Default::default());
     assert!(total.writes > 0 && total.switchovers > 0, "{total:?}");
 }
 
@@ -50,5 +50,5 @@ fn a_seed_is_a_run() {
     check(sim::world::RUNS);
     check(shard_sim::world::RUNS);
     check(handover_sim::world::RUNS);
-    check(standby_sim::internal::RUNS);
+    check(standby_sim::RUNS);
 }

@@ -4,9 +4,8 @@ use nuthatch_proto::ids::NodeId;
 
 use super::progress::held_slots;
 use super::{remaining, successors};
-use crate::internal::{TopologyChange, property};
 use crate::rebalance::{is_served, takers};
-use crate::topology::{Node, Shard, Topology};
+use crate::topology::{Node, Shard, Topology, TopologyChange, property};
 
 /// Something for the leader to do about one member.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,10 +3,9 @@
 use nuthatch_proto::ids::{NodeId, ShardId};
 
 use super::{remaining, shard_of, successors};
-use crate::internal::{Property, TopologyChange, property};
 use crate::rebalance::takers;
 use crate::ring::USUAL_WEIGHT;
-use crate::topology::{ClusterVersion, Layout, Shard, Topology};
+use crate::topology::{ClusterVersion, Layout, Property, Shard, Topology, TopologyChange, property};
 
 /// The setting that lets a repeated command name nodes which have left: `id,host:port,hostname` for each, newest first.
 pub const RECENT_REMOVALS: &str = "recent-removals";
@@ -71,7 +70,7 @@ impl Plan {
         plan.check_takers()?;
         // An unchanged weight still ends a drain, which this node may not have heard of yet.
         let always = matches!(request, Request::Cancel(_) | Request::Weight(..));
-        if !always && plan.changes.iter().all(|change| topology.satisfies_change(change)) {
+        if !always && plan.changes.iter().all(|change| topology.satisfies(change)) {
             plan.changes.clear();
         } else if topology.version() >= ClusterVersion::V4 {
             plan.add(topology.next_revision())?;
@@ -80,10 +79,8 @@ impl Plan {
     }
 
     fn add(&mut self, change: TopologyChange) -> Result<(), String> {
-        self.after = self
-            .after
-            .apply_change(self.after.applied(), &change)
-            .map_err(|rejected| rejected.to_string())?;
+        self.after =
+            self.after.apply(self.after.applied(), &change).map_err(|rejected| rejected.to_string())?;
         self.changes.push(change);
         Ok(())
     }

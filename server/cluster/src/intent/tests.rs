@@ -4,10 +4,11 @@ use nuthatch_proto::ids::LogIndex;
 use proptest::prelude::*;
 
 use super::*;
-use crate::internal::{Plan, Proposal, Step, TopologyChange as Change, assign_replicas, next_steps};
+use crate::intent::{Plan, Step, next_steps};
+use crate::placement::assign_replicas;
 use crate::placement::tests::{apply, sync_all};
 use crate::topology::arbitrary::{alone, joiner, node_id};
-use crate::topology::{ClusterVersion, Outcome, ProposalId, Role};
+use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId, Role, TopologyChange as Change};
 
 /// Nodes 1 to `shards` are the primaries, and the others follow them in turn.
 fn cluster(shards: u8, replicas: u8) -> Topology {
@@ -22,7 +23,7 @@ fn propose(topology: &mut Topology, changes: Vec<Change>) -> bool {
     let index = LogIndex(topology.applied().0 + 1);
     let proposal = Proposal { id: ProposalId { node: node_id(1), seq: index.0 }, changes };
     let outcome;
-    (*topology, outcome) = topology.apply_entry(index, &proposal);
+    (*topology, outcome) = topology.apply_proposal(index, &proposal);
     matches!(outcome, Outcome::Applied(_))
 }
 

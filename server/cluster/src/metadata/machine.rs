@@ -30,8 +30,7 @@ use super::trail::Trail;
 use super::{
     ELECTION_TICKS, HEARTBEAT_TICKS, MetadataConfig, PROPOSAL_BYTES_MAX, ReadId, election, vote, wire,
 };
-use crate::internal::Proposal;
-use crate::topology::{DecodeError, GroupId, ProposalId, RaftId, Role, Topology};
+use crate::topology::{DecodeError, GroupId, Proposal, ProposalId, RaftId, Role, Topology};
 
 /// How many proposals of this node may wait for their outcome.
 const PROPOSALS_MAX: usize = 1024;
@@ -327,7 +326,7 @@ impl Machine {
     /// Puts a proposal into the log. What comes of it is told by [`Event::Applied`], or [`Event::Lost`] if this node
     /// stops leading first; then the same proposal, under the same id, goes to the next leader, and is applied once
     /// however often it got into the log. A proposal whose id is waiting here already waits on.
-    pub(crate) fn append_proposal(&mut self, proposal: &Proposal) -> Result<(), ProposeError> {
+    pub fn propose(&mut self, proposal: &Proposal) -> Result<(), ProposeError> {
         self.begin_input();
         if self.leading.is_none() {
             return Err(ProposeError::NotLeader { leader: self.leader() });

@@ -31,8 +31,9 @@ use super::log::Stored;
 use super::machine::role_of;
 use super::record::{self, PersistBatch, ValueKey};
 use super::{Machine, ReadId, wire};
-use crate::internal::{Proposal, TopologyChange};
-use crate::topology::{ClusterVersion, DecodeError, Outcome, ProposalId, RaftId, Topology};
+use crate::topology::{
+    ClusterVersion, DecodeError, Outcome, Proposal, ProposalId, RaftId, Topology, TopologyChange,
+};
 
 /// A restart applies at most so many entries again, and a few that came with the last of them.
 const APPLIED_LAG_MAX: u64 = 64;
@@ -249,7 +250,7 @@ impl Machine {
         data: &[u8],
     ) -> Result<Topology, DecodeError> {
         let proposal = Proposal::decode(data)?;
-        let (next, outcome) = topology.apply_entry(index, &proposal);
+        let (next, outcome) = topology.apply_proposal(index, &proposal);
         if next.version() > ClusterVersion::LATEST {
             return Err(DecodeError::TooNew(next.version()));
         }
@@ -319,9 +320,7 @@ fn with_roles(topology: Topology, index: LogIndex, members: &ConfState) -> Topol
     roles.sort_unstable();
     let changes: Vec<_> =
         roles.into_iter().map(|(role, node)| TopologyChange::SetRole { node, role }).collect();
-    let set = |topology: Topology, change: &TopologyChange| {
-        topology.apply_change(index, change).unwrap_or(topology)
-    };
+    let set = |topology: Topology, change: &TopologyChange| topology.apply(index, change).unwrap_or(topology);
     let departing = departing(&topology, members);
     changes.iter().fold(topology, set).with_departing(departing)
 }

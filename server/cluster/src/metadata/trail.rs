@@ -15,8 +15,7 @@ use nuthatch_proto::internal::rpc::TopologyDelta;
 use nuthatch_proto::splitmix::mix;
 use prost::Message;
 
-use crate::internal::{Proposal, TopologyChange};
-use crate::topology::{ClusterVersion, DecodeError, ProposalId, Topology};
+use crate::topology::{ClusterVersion, DecodeError, Proposal, ProposalId, Topology, TopologyChange};
 
 /// How many are kept. Who lacks more is sent the topology.
 const KEPT: usize = 512;
@@ -115,7 +114,7 @@ impl Trail {
     /// What the next of them makes of a topology; none if this build cannot apply it.
     pub fn follow(topology: &Topology, proposal: &[u8]) -> Option<Topology> {
         let index = LogIndex(topology.applied().0.checked_add(1)?);
-        let (next, _) = topology.apply_entry(index, &Proposal::decode(proposal).ok()?);
+        let (next, _) = topology.apply_proposal(index, &Proposal::decode(proposal).ok()?);
         (next.version() <= ClusterVersion::LATEST).then_some(next)
     }
 }

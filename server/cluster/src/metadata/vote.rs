@@ -3,8 +3,7 @@
 //! The primary needs a commit to go on without an in-sync replica. So the primary must be the voter, or the replica's death would
 //! stop it. The planner in `membership` moves the vote; whatever relies on the result waits for it here.
 
-use crate::internal::TopologyChange;
-use crate::topology::{ClusterVersion, Node, RaftId, Role, Shard, Topology};
+use crate::topology::{ClusterVersion, Node, RaftId, Role, Shard, Topology, TopologyChange};
 
 /// From this version on, every member passes the vote to its primary. An older one keeps it, and must not be waited for.
 const PASSES_VOTE: ClusterVersion = ClusterVersion::V8;

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::slot::SLOT_COUNT;
 
-use crate::internal::{TopologyChange, property};
 use crate::rebalance::is_served;
-use crate::topology::{Grant, Node, NodeState, Shard, Topology};
+use crate::topology::{Grant, Node, NodeState, Shard, Topology, TopologyChange, property};
 
 /// The cluster's setting for the number of replicas per shard.
 pub const REPLICAS: &str = "cluster-replicas";

@@ -3,9 +3,8 @@
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::slot::Slot;
 
-use crate::internal::TopologyChange;
 use crate::rebalance::is_served;
-use crate::topology::{Shard, SlotRange, Topology};
+use crate::topology::{Shard, SlotRange, Topology, TopologyChange};
 
 /// The changes that give one shard all slots, and make the other members its replicas.
 pub fn form_single_shard(topology: &Topology, responds: impl Fn(NodeId) -> bool) -> Vec<TopologyChange> {

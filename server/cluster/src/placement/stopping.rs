@@ -95,9 +95,8 @@ pub fn cluster_status(
 mod tests {
     use super::super::tests::{apply, cluster};
     use super::*;
-    use crate::internal::TopologyChange;
-    use crate::topology::NodeState;
     use crate::topology::arbitrary::node_id;
+    use crate::topology::{NodeState, TopologyChange};
 
     #[test]
     fn only_the_last_copy_of_a_replicated_shard_stays() {

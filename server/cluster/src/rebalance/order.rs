@@ -5,8 +5,7 @@
 
 use nuthatch_proto::ids::LogIndex;
 
-use crate::internal::{TopologyChange, property};
-use crate::topology::Topology;
+use crate::topology::{Topology, TopologyChange, property};
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,10 +36,9 @@ impl Order {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::Property;
     use crate::rebalance::{AUTOMATIC, Scope};
-    use crate::topology::Role;
     use crate::topology::arbitrary::{after, alone, joiner, node_id, restart};
+    use crate::topology::{Property, Role};
 
     #[test]
     fn the_last_word_counts_until_there_is_news_for_the_ring() {

@@ -50,7 +50,7 @@ mod tests {
     use super::super::tests::{begin, cluster, end, join, weigh};
     use super::super::{Scope, next};
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
     use crate::topology::arbitrary::after;
 
     #[test]

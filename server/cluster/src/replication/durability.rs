@@ -3,8 +3,7 @@
 //! A setting that the metadata group was never told is what the node was started with, and unless that is the default the node
 //! tells it ([`Policy::unagreed`]): so a failover never changes what replies promise.
 
-use crate::internal::TopologyChange;
-use crate::topology::Topology;
+use crate::topology::{Topology, TopologyChange};
 
 /// The setting of [`Policy::durability`].
 pub const DURABILITY: &str = "cluster-durability";

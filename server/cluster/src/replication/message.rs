@@ -14,8 +14,7 @@ use nuthatch_proto::ids::{Epoch, ReplicationOffset, ShardId};
 use super::disk::Synced;
 use super::position::{Log, Position};
 use super::timing::Time;
-use crate::internal::TopologyChange;
-use crate::topology::Grant;
+use crate::topology::{Grant, TopologyChange};
 
 /// A replica's life, counting its conversations.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -49,6 +49,15 @@ impl Checkpoint {
         let is_unchanged = self.generation == pair.generation || written <= self.offset;
         self.source.filter(|_| is_unchanged && self.is_complete(pair))
     }
+
+    /// Whether an operator has run `follow --replace` since the slot last caught up.
+    pub fn may_be_replaced(&self, pair: &Pair) -> bool {
+        match self.replace_before {
+            // The two times may come from different clocks, so their order means nothing.
+            Some(seen) => pair.replace_before != 0 && pair.replace_before != seen,
+            None => self.time < pair.replace_before,
+        }
+    }
 }
 
 impl FromIterator<(Slot, Checkpoint)> for Note {
@@ -124,6 +133,14 @@ impl Note {
         ancestry.insert(primary.lineage(), source.offset);
         note.with_ancestry(ancestry)
     }
+
+    /// The note that adds a primary's epoch to its shard's ancestry, unless that has it.
+    pub fn for_epoch(primary: &dyn Primary) -> Option<Self> {
+        primary.ancestry().filter(|known| !known.has(primary.lineage()))?;
+        let mut ancestry = Ancestry::default();
+        ancestry.insert(primary.lineage(), primary.end());
+        Some(Self::new(&[]).with_ancestry(ancestry))
+    }
 }
 
 /// The last checkpoint of every slot. It takes no memory before the first.
@@ -179,5 +196,10 @@ impl Table {
     pub fn removal(&self, slots: &[Slot]) -> Note {
         let held = slots.iter().filter(|slot| self.get(**slot).state() != State::Absent);
         held.map(|&slot| (slot, Checkpoint::default())).collect()
+    }
+
+    /// The logs that the slots came from.
+    pub fn ancestry(&self) -> &Ancestry {
+        &self.ancestry
     }
 }

@@ -129,3 +129,18 @@ impl Frame {
         if unpacked == Some(len) { Ok(()) } else { Err(BadPiece::Damaged) }
     }
 }
+
+impl Batch {
+    /// Whether this batch, with the records of the one before it in front of its own, has the effect of both.
+    pub fn supersedes(&self, earlier: &Self) -> bool {
+        let only_advances = |batch: &Self| {
+            batch.reset.iter().chain(batch.leaving.iter()).next().is_none() && batch.released.is_empty()
+        };
+        only_advances(self)
+            && only_advances(earlier)
+            && self.request == earlier.request
+            && self.current == earlier.current
+            && self.wall_offset == earlier.wall_offset
+            && (self.time != 0 || earlier.time == 0)
+    }
+}

@@ -11,9 +11,8 @@ use nuthatch_proto::internal::Issuer;
 use nuthatch_proto::position::{Point, Token};
 
 use super::pair::{Pair, Role, cluster_key};
-use crate::internal::{Property, TopologyChange, property};
 use crate::replication::freshness::Missing;
-use crate::topology::{ClusterVersion, Topology};
+use crate::topology::{ClusterVersion, Property, Topology, TopologyChange, property};
 
 /// The ID of the cluster's history.
 pub fn id(topology: &Topology) -> u64 {

@@ -10,9 +10,8 @@
 
 use std::fmt;
 
-use crate::internal::{TopologyChange, property};
 use crate::topology::rejected::Refusal;
-use crate::topology::{GroupId, Topology};
+use crate::topology::{GroupId, Topology, TopologyChange, property};
 
 /// The setting that holds the [`Pair`].
 pub const PAIR: &str = "standby";

@@ -73,4 +73,9 @@ impl Lineage {
             && epochs.any(|entry| entry.epoch == position.epoch && is_same_run(entry.run_id, position.run_id))
             && position.offset <= epochs.next().map_or(end, |next| next.start.min(end))
     }
+
+    /// Where the epoch ends that continues from `offset`, if it has ended.
+    pub fn epoch_end(&self, offset: u64) -> Option<u64> {
+        self.epochs.iter().map(|entry| entry.start).find(|start| *start > offset)
+    }
 }

@@ -6,7 +6,7 @@
 //! The replacement of a complete copy is staged outside the data, and takes its place in one step. A slot whose records do
 //! not fit in memory leaves its link at its checkpoint (`memory`), so that the deletions of other slots still arrive.
 
-pub(crate) mod memory;
+pub mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -353,5 +353,17 @@ fn advance(
         replace_before,
         demotion,
         ..blank
+    }
+}
+
+impl Update {
+    /// The slots whose records the driver holds back, ascending.
+    pub fn staged(&self) -> &[Slot] {
+        &self.staged
+    }
+
+    /// The slots whose records from this link's earlier batches still count, ascending.
+    pub fn continued(&self) -> &[Slot] {
+        &self.continued
     }
 }

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::*;
-use crate::internal::{Proposal, TopologyChange};
+use crate::topology::{Proposal, TopologyChange};
 
 /// The node of that number.
 pub(crate) fn node_id(number: u8) -> NodeId {
@@ -56,7 +56,7 @@ pub(crate) fn life(topology: &Topology, node: NodeId) -> Grant {
 
 /// The topology after the change at the next index.
 pub(crate) fn after(topology: &Topology, change: &TopologyChange) -> Result<Topology, Rejected> {
-    topology.apply_change(LogIndex(topology.applied().0 + 1), change)
+    topology.apply(LogIndex(topology.applied().0 + 1), change)
 }
 
 /// A member's next process.
@@ -311,9 +311,8 @@ pub(crate) fn any_step() -> impl Strategy<Value = Step> {
 /// A topology that came about by proposals.
 pub(crate) fn any_topology() -> impl Strategy<Value = Topology> {
     vec(any_step(), 0..40).prop_map(|steps| {
-        (2..)
-            .map(LogIndex)
-            .zip(&steps)
-            .fold(alone(), |topology, (index, step)| topology.apply_entry(index, &step.proposal(&topology)).0)
+        (2..).map(LogIndex).zip(&steps).fold(alone(), |topology, (index, step)| {
+            topology.apply_proposal(index, &step.proposal(&topology)).0
+        })
     })
 }

@@ -11,7 +11,7 @@
 mod apply;
 mod drain;
 mod invariants;
-pub(crate) mod kinds;
+mod kinds;
 mod membership;
 mod migration;
 pub mod rebuild;
@@ -20,7 +20,6 @@ mod replication;
 mod settings;
 mod slots;
 
+pub use kinds::TopologyChange;
 pub use replication::RESTART_EMPTY;
 pub(super) use settings::MAX_VALUE;
-
-pub use crate::compat::topology::TopologyChange;

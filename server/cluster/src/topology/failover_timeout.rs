@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use nuthatch_proto::ids::NodeId;
 
 use super::{Rejected, Topology};
-use crate::internal::{Property, TopologyChange, property};
 use crate::replication::timing::Timings;
+use crate::topology::{Property, TopologyChange, property};
 
 /// The setting that holds the length of a lease in milliseconds. Needs cluster version 4.
 pub const FAILOVER_TIMEOUT: &str = "cluster-failover-timeout";

@@ -4,7 +4,7 @@
 
 use super::Topology;
 use super::rejected::Refusal;
-use crate::internal::{Property, TopologyChange, property};
+use crate::topology::{Property, TopologyChange, property};
 
 /// The error for a proposal that another drain or removal has overtaken.
 pub const CONFLICT: &str = "TRYAGAIN Another drain or removal changed the cluster at the same time";

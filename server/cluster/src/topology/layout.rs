@@ -7,7 +7,7 @@ use nuthatch_proto::slot::SLOT_COUNT;
 
 use super::rejected::Refusal;
 use super::{Migration, Topology};
-use crate::internal::property;
+use crate::topology::property;
 
 /// The setting that holds the layout.
 pub const LAYOUT: &str = "cluster-layout";
@@ -82,12 +82,12 @@ mod tests {
     use super::super::arbitrary::{after, copied, joiner, node_id};
     use super::super::{ClusterVersion, Outcome, ProposalId, Role, SlotRange};
     use super::*;
-    use crate::internal::{Property, Proposal, TopologyChange};
+    use crate::topology::{Property, Proposal, TopologyChange};
 
     fn is_accepted(topology: &Topology, change: &TopologyChange) -> bool {
         let proposal =
             Proposal { id: ProposalId { node: node_id(1), seq: 1 }, changes: vec![change.clone()] };
-        matches!(topology.apply_entry(LogIndex(100), &proposal).1, Outcome::Applied(_))
+        matches!(topology.apply_proposal(LogIndex(100), &proposal).1, Outcome::Applied(_))
     }
 
     #[test]
@@ -122,6 +122,6 @@ mod tests {
             assert_eq!(topology.databases(), agreed);
         }
         let topology = after(&topology, &TopologyChange::Leave { node: node_id(3) }).unwrap();
-        assert_eq!((topology.databases(), topology.member_setting(node_id(3), DATABASES)), (8, None));
+        assert_eq!((topology.databases(), property::member_databases(&topology, node_id(3))), (8, None));
     }
 }

@@ -67,7 +67,7 @@ mod tests {
     use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied};
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
 
     fn cluster() -> Topology {
         copied().at_version(ClusterVersion::V3)

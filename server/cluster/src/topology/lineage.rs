@@ -66,7 +66,7 @@ mod tests {
     use super::super::arbitrary::{any_step, copied, node_id};
     use super::super::{ClusterVersion, ProposalId, UserUpdate};
     use super::*;
-    use crate::internal::{Proposal, TopologyChange};
+    use crate::topology::{Proposal, TopologyChange};
 
     fn skip(topology: &Topology, entries: u64) -> Topology {
         topology.advanced(LogIndex(topology.applied.0 + entries))
@@ -74,7 +74,7 @@ mod tests {
 
     fn decide(topology: &Topology, node: u8, seq: u64, changes: Vec<TopologyChange>) -> Topology {
         let proposal = Proposal { id: ProposalId { node: node_id(node), seq }, changes };
-        topology.apply_entry(LogIndex(topology.applied.0 + 1), &proposal).0
+        topology.apply_proposal(LogIndex(topology.applied.0 + 1), &proposal).0
     }
 
     #[test]

@@ -355,7 +355,7 @@ mod tests {
         #[test]
         fn what_is_not_named_as_changed_is_as_it_was(before in any_topology(), step in any_step()) {
             let index = LogIndex(before.applied().0 + 1);
-            let (after, _) = before.apply_entry(index, &step.proposal(&before));
+            let (after, _) = before.apply_proposal(index, &step.proposal(&before));
             let Some(changed) = after.slots_changed_since(&before) else { return Ok(()) };
             for shard in after.shards() {
                 let (now, then) = (after.holdings(shard.id), before.holdings(shard.id));

@@ -9,8 +9,8 @@ use nuthatch_proto::slot::SLOT_COUNT;
 
 use super::Topology;
 use super::change::MAX_VALUE;
-use crate::internal::{Property, TopologyChange, property};
 use crate::rebalance::AUTOMATIC;
+use crate::topology::{Property, TopologyChange, property};
 
 impl TopologyChange {
     /// Publishes the value that a member's configuration gives a cluster-wide option. One that is too long counts as none.

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use nuthatch_proto::ids::NodeId;
 
 use super::Topology;
-use crate::internal::{Property, TopologyChange, property};
+use crate::topology::{Property, TopologyChange, property};
 
 /// One field of [`Ports`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

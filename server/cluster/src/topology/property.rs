@@ -11,11 +11,12 @@ use std::num::NonZeroU16;
 
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 
+pub use self::codec::read::*;
 use super::ClusterVersion;
 use super::ports::PortKind;
-use crate::internal::TopologyChange;
 use crate::rebalance::Order;
 use crate::standby::pair::Pair;
+use crate::topology::TopologyChange;
 
 /// A property with its new value. `None` and `false` remove it.
 #[derive(Debug, Clone, PartialEq, Eq)]

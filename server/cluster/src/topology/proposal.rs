@@ -10,13 +10,13 @@
 //! Invariants: outcomes are kept for members and remembered former members only; there are never more than
 //! [`OUTCOME_ENTRIES`], so neither the memory nor what followers are sent grows with the cluster's age or size.
 
-pub(crate) mod apply;
+mod apply;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use nuthatch_proto::ids::{LogIndex, NodeId};
 
-pub use crate::compat::topology::Proposal;
+pub use self::apply::Proposal;
 
 /// How many outcomes are remembered for each node.
 pub const OUTCOMES_PER_NODE: usize = 64;

@@ -75,9 +75,8 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::{Proposal, TopologyChange};
     use crate::topology::arbitrary::{after, alone, joiner, node_id};
-    use crate::topology::{ClusterVersion, Outcome, ProposalId, SlotRange};
+    use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId, SlotRange, TopologyChange};
 
     fn cluster() -> Topology {
         alone().at_version(ClusterVersion::V5)
@@ -126,7 +125,7 @@ mod tests {
                 let proposal = Proposal { id: ProposalId { node: id(number), seq }, changes: vec![change] };
                 assert_eq!(Proposal::decode(&proposal.encode()).as_ref(), Ok(&proposal));
                 let index = LogIndex(topology.applied().0 + 1);
-                let (next, outcome) = topology.apply_entry(index, &proposal);
+                let (next, outcome) = topology.apply_proposal(index, &proposal);
                 assert_eq!(outcome, Outcome::Applied(index));
                 topology = next;
             }
@@ -139,7 +138,7 @@ mod tests {
         let full = (1..=MAX_PROXY_NODES as u16)
             .fold(cluster(), |topology, n| after(&topology, &join(n, n)).unwrap());
         assert_eq!(after(&full, &join(999, 999)), Err(Rejected::TooManyNodes(MAX_PROXY_NODES)));
-        assert!(full.satisfies_change(&join(1, 1)));
+        assert!(full.satisfies(&join(1, 1)));
         assert!(!after(&full, &join(999, 1)).unwrap().is_proxy_node(id(1)));
         assert!(
             after(&full, &TopologyChange::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher })

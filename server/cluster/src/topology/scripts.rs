@@ -67,7 +67,7 @@ mod tests {
     use super::super::arbitrary::{after, copied, node_id};
     use super::super::{ClusterVersion, ProposalId, Rejected};
     use super::*;
-    use crate::internal::{Proposal, TopologyChange};
+    use crate::topology::{Proposal, TopologyChange};
 
     fn cluster() -> Topology {
         copied().at_version(ClusterVersion::V5)

@@ -96,7 +96,7 @@ mod tests {
     use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied};
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
 
     fn update(name: &str, rules: Option<&str>) -> UserUpdate {
         UserUpdate {

@@ -201,7 +201,7 @@ mod tests {
     use super::super::arbitrary::{alone, any_proposal, any_topology};
     use super::super::{ShardState, Topology};
     use super::DecodeError;
-    use crate::internal::Proposal;
+    use crate::topology::Proposal;
 
     proptest! {
         #[test]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use indicatif::HumanBytes;
-use nuthatch_cluster::internal::KnownError;
+use nuthatch_cluster::KnownError;
 use nuthatch_cluster::standby::pair::Role;
 use serde::Serialize;
 

@@ -20,7 +20,7 @@ mod standby;
 mod together;
 mod words;
 
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_cluster::views;
 use nuthatch_engine::internal::Report;
 use nuthatch_proto::resp::{Args, ReplyWriter};

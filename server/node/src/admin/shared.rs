@@ -8,8 +8,8 @@ pub(crate) mod follow;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::internal::{KnownError, Property, ScriptRecords, TopologyChange, property};
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::KnownError;
+use nuthatch_cluster::topology::{Property, ScriptRecords, Topology, TopologyChange, property};
 use nuthatch_config::Config;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
 use nuthatch_proto::resp::Args;
@@ -99,7 +99,7 @@ impl<'a> Changes<'a> {
                 return Ok(false);
             }
             // The leader would drop an oversized proposal without an answer.
-            for outcome in topology.rehearse_changes(&changes) {
+            for outcome in topology.rehearse(&changes) {
                 outcome.map_err(not_stored)?;
             }
             match cluster.commit(changes).await {

@@ -364,9 +364,8 @@ impl Control {
 mod tests {
     use std::time::Duration;
 
-    use nuthatch_cluster::internal::TopologyChange;
     use nuthatch_cluster::replication::durability::Policy;
-    use nuthatch_cluster::topology::{Role, SlotRange};
+    use nuthatch_cluster::topology::{Role, SlotRange, TopologyChange};
     use nuthatch_engine::EngineOptions;
     use nuthatch_proto::ids::{LogIndex, NodeId};
     use tempfile::TempDir;

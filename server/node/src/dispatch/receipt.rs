@@ -1,4 +1,4 @@
-//! The steps that a stamped request adds to the execute phase ([`nuthatch_cluster::internal::receipts`]).
+//! The steps that a stamped request adds to the execute phase ([`nuthatch_cluster::forwarding::receipts`]).
 
 use nuthatch_proto::resp::{Mark, ReplyWriter};
 

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_acl::DEFAULT_USER;
-use nuthatch_cluster::internal::{TopologyChange, property};
 use nuthatch_cluster::placement::REPLICAS;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::{
-    ClusterVersion, DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology,
+    ClusterVersion, DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology, TopologyChange, property,
 };
 use nuthatch_config::Config;
 use nuthatch_proto::slot::SLOT_COUNT;

@@ -18,8 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{Property, TopologyChange, property};
-use nuthatch_cluster::topology::{ClusterVersion, Shard};
+use nuthatch_cluster::topology::{ClusterVersion, Property, Shard, TopologyChange, property};
 use nuthatch_proto::ids::ShardId;
 use tokio::time::{sleep, timeout};
 

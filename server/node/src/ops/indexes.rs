@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::{Property, TopologyChange, property};
-use nuthatch_cluster::topology::{ClusterVersion, Rejected};
+use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, TopologyChange, property};
 use nuthatch_engine::internal::record;
 use nuthatch_search::{Definitions, Edit, Error, Growth, Schema};
 

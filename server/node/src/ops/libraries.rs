@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::{ClusterVersion, LibraryUpdate, Rejected, Topology};
+use nuthatch_cluster::topology::{ClusterVersion, LibraryUpdate, Rejected, Topology, TopologyChange};
 use nuthatch_engine::internal::Unit;
 use nuthatch_engine::internal::record;
 use nuthatch_engine::libraries::{self, Conflicts, Edit, Libraries};
@@ -134,7 +133,7 @@ pub(crate) async fn propose(
         }
         let change = TopologyChange::SetLibraries { expected: topology.libraries().revision, updates };
         // The leader would drop an oversized or premature proposal without an answer.
-        if let Some(Err(rejected)) = topology.rehearse_changes([&change]).pop() {
+        if let Some(Err(rejected)) = topology.rehearse([&change]).pop() {
             return Err(EditError::Rejected(rejected));
         }
         match cluster.commit(vec![change]).await {

@@ -15,8 +15,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::Property;
 use nuthatch_cluster::standby::pair::{DEMOTION_TIMEOUT_MS, Pair, Role};
+use nuthatch_cluster::topology::Property;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

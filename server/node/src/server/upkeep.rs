@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::topology::TopologyChange;
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 

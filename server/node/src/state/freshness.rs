@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::standby::history;
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_cluster::replication::disk::Label;
+use nuthatch_cluster::standby::history;
 use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::position::Token;
 

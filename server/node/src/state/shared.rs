@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use nuthatch_cluster::internal::ScriptRecords;
+use nuthatch_cluster::topology::ScriptRecords;
 use nuthatch_proto::ids::LogIndex;
 use parking_lot::Mutex;
 

@@ -1,8 +1,8 @@
-//! The state of a forwarded client's stamped requests at their owner ([`nuthatch_cluster::internal::receipts`]).
+//! The state of a forwarded client's stamped requests at their owner ([`nuthatch_cluster::forwarding::receipts`]).
 
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::receipts::{Recorder, Stamp};
+use nuthatch_cluster::forwarding::receipts::{Recorder, Stamp};
 use nuthatch_proto::ids::ReplicationOffset;
 use parking_lot::{Mutex, MutexGuard};
 

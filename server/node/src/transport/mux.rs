@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use foldhash::fast::RandomState;
 use nuthatch_cluster::forwarding::entry::Floors;
 use nuthatch_cluster::forwarding::frame::WINDOW;
-use nuthatch_cluster::internal::receipts::Floor;
+use nuthatch_cluster::forwarding::receipts::Floor;
 use nuthatch_proto::internal::forwarding::Frame;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::receipts::ShardEpoch;
+use nuthatch_cluster::forwarding::receipts::ShardEpoch;
 use nuthatch_cluster::replication::answer::Seen;
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::Topology;

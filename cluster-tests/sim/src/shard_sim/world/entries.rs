@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::receipts::ShardEpoch;
+use nuthatch_cluster::forwarding::receipts::ShardEpoch;
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_cluster::topology::{ClusterVersion, Topology};
 

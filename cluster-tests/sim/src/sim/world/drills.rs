@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nuthatch_cluster::internal::vote;
-use nuthatch_cluster::metadata::PersistBatch;
+use nuthatch_cluster::metadata::{PersistBatch, vote};
 use nuthatch_cluster::replication::position::{History, Log};
 use nuthatch_cluster::topology::change::rebuild::Survivor;
 use nuthatch_cluster::topology::{GroupId, RaftId, Topology};

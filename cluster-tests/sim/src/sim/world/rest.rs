@@ -1,8 +1,8 @@
 //! When the world is at rest: everybody is a member, the group has the voters that it should have, nobody waits for an
 //! answer, and all voters have applied the same.
 
-use nuthatch_cluster::internal::vote;
 use nuthatch_cluster::metadata::membership::voters_for;
+use nuthatch_cluster::metadata::vote;
 
 use super::{Node, Place, World};
 

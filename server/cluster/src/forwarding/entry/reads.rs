@@ -12,8 +12,8 @@ use super::exchange::{Next, Progress};
 use super::{Channels, Halt, Host, Job, Step};
 use crate::forwarding::control::Control;
 use crate::forwarding::replies::string;
-use crate::internal::standby::history;
 use crate::replication::timing::Time;
+use crate::standby::history;
 
 /// How long a client stays with the primaries after a replica has refused a read, and after a channel has failed.
 const AFTER_REFUSAL_MS: u64 = 100;

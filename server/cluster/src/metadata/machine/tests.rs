@@ -8,9 +8,8 @@ use raft::eraftpb::Snapshot;
 use super::super::record::{PersistBatch, ValueKey};
 use super::super::{Event, TICK_MS};
 use super::*;
-use crate::internal::TopologyChange;
 use crate::topology::arbitrary::{joiner, node_id};
-use crate::topology::{ClusterVersion, Outcome, Profile};
+use crate::topology::{ClusterVersion, Outcome, Profile, TopologyChange};
 
 const GROUP: GroupId = GroupId([9; 16]);
 
@@ -131,7 +130,7 @@ impl Group {
     fn propose(&mut self, at: u64, changes: Vec<TopologyChange>) -> Result<ProposalId, ProposeError> {
         self.sequence += 1;
         let id = ProposalId { node: node_id(1), seq: self.sequence };
-        self.at(at).submit(&Proposal { id, changes })?;
+        self.at(at).propose(&Proposal { id, changes })?;
         Ok(id)
     }
 
@@ -209,7 +208,7 @@ fn a_proposal_waits_for_the_disk() {
     let mut group = Group::founded();
     let machine = group.at(1);
     let proposal = Proposal { id: ProposalId { node: node_id(1), seq: 1 }, changes: setting("a") };
-    machine.submit(&proposal).expect("it leads");
+    machine.propose(&proposal).expect("it leads");
     let ready = machine.ready().expect("something to persist");
     assert!(!ready.persist.put.is_empty());
     assert_eq!(machine.topology().expect("the founder's").setting("test"), None);
@@ -256,7 +255,7 @@ fn a_leader_that_is_cut_off_gives_up_and_says_so() {
     let next = group.leader();
     assert!([second, third].contains(&next));
     // The same proposal, under the same id, goes to the next leader; then the first copy's log comes back.
-    group.at(next).submit(&Proposal { id, changes: setting("kept") }).expect("it leads");
+    group.at(next).propose(&Proposal { id, changes: setting("kept") }).expect("it leads");
     group.run();
     group.cut.clear();
     group.tick(40);

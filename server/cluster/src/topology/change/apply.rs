@@ -3,14 +3,50 @@
 use nuthatch_proto::ids::LogIndex;
 
 use super::replication::Seen;
-use crate::internal::{Property, TopologyChange};
 use crate::rebalance::Order;
-use crate::topology::{Rejected, Topology};
+use crate::topology::{Property, Rejected, Topology, TopologyChange};
 
 impl Topology {
+    /// The topology after the change at that log index, or why it is refused.
+    pub fn apply(&self, index: LogIndex, change: &TopologyChange) -> Result<Self, Rejected> {
+        let mut draft = self.advanced(index);
+        draft.perform(index, change)?;
+        draft.note_changes(self, index);
+        draft.debug_assert_follows(self, index, std::slice::from_ref(change));
+        Ok(draft)
+    }
+
+    /// What each change would come to if those before it that can be applied were. Nothing is changed: this is how a
+    /// transaction learns which of its commands fail, as Redis lets commands of EXEC fail one by one.
+    pub fn rehearse<'a>(
+        &self,
+        changes: impl IntoIterator<Item = &'a TopologyChange>,
+    ) -> Vec<Result<(), Rejected>> {
+        // All of them would be one entry, the next: new lives and migrations are called by its index.
+        let index = LogIndex(self.applied().0 + 1);
+        let mut draft = self.clone();
+        let mut outcome = |change| {
+            draft = draft.apply(index, change)?;
+            Ok(())
+        };
+        changes.into_iter().map(&mut outcome).collect()
+    }
+
+    /// Whether the change is already as good as made: applying it succeeds and alters nothing.
+    pub fn satisfies(&self, change: &TopologyChange) -> bool {
+        // redis-cli asks every node for every slot that it moves, and a copy of the topology is large then.
+        if let TopologyChange::SetSlotNode { slot, node, .. } = *change {
+            return self
+                .shard_for_slots(node)
+                .is_ok_and(|shard| self.owner(slot).is_some_and(|owner| owner.id == shard));
+        }
+        let mut draft = self.clone();
+        draft.perform(self.applied(), change).is_ok() && draft.looks_like(self)
+    }
+
     /// Makes the change to a draft, which is thrown away if this fails half-way.
     pub(crate) fn perform(&mut self, index: LogIndex, change: &TopologyChange) -> Result<(), Rejected> {
-        self.check_min_version(change)?;
+        self.check_version(change)?;
         let ends_order = Order::is_ended_by(self, change);
         self.make(index, change)?;
         if ends_order {
@@ -173,7 +209,7 @@ mod tests {
             let (node, incarnation) = (node_id(4), Incarnation(index));
             let state = TopologyChange::SetState { node, incarnation, state: NodeState::Active };
             topology
-                .rehearse_changes(&[join.clone(), state])
+                .rehearse(&[join.clone(), state])
                 .into_iter()
                 .map(|verdict| verdict.is_ok())
                 .collect::<Vec<_>>()
@@ -190,7 +226,7 @@ mod tests {
             for step in &steps {
                 for change in step.proposal(&topology).changes {
                     let index = LogIndex(topology.applied().0 + 1);
-                    let Ok(next) = topology.apply_change(index, &change) else { continue };
+                    let Ok(next) = topology.apply(index, &change) else { continue };
                     prop_assert_eq!(next.broken_invariant(), None, "{:?}", change);
                     for old in topology.shards() {
                         let rule = next.shard(old.id).and_then(|new| broken_rule(&topology, old, new, &change));
@@ -206,7 +242,7 @@ mod tests {
             let mut topology = alone();
             for (index, step) in (2..).map(LogIndex).zip(&steps) {
                 let proposal = &step.proposal(&topology);
-                let (next, outcome) = topology.apply_entry(index, proposal);
+                let (next, outcome) = topology.apply_proposal(index, proposal);
                 prop_assert_eq!(next.broken_invariant(), None);
                 prop_assert!(risen(&topology, &next), "{:?}", proposal);
                 prop_assert_eq!(next.applied(), index);
@@ -219,11 +255,11 @@ mod tests {
                 }
                 // The same entry gives the same value on every node, and once more in the log it changes nothing.
                 prop_assert_eq!((&next, &outcome), {
-                    let (again, outcome) = topology.apply_entry(index, proposal);
+                    let (again, outcome) = topology.apply_proposal(index, proposal);
                     (&again.clone(), &outcome.clone())
                 });
                 if next.outcome(proposal.id).is_some() {
-                    let (repeated, second) = next.apply_entry(LogIndex(index.0 + 1), proposal);
+                    let (repeated, second) = next.apply_proposal(LogIndex(index.0 + 1), proposal);
                     prop_assert_eq!(&second, &outcome);
                     prop_assert!(repeated.looks_like(&next));
                 }
@@ -234,8 +270,8 @@ mod tests {
         #[test]
         fn what_satisfies_a_change_is_what_it_does_not_alter(topology in any_topology(), change in any_change()) {
             let index = LogIndex(topology.applied().0 + 1);
-            let applied = topology.apply_change(index, &change);
-            if topology.satisfies_change(&change) {
+            let applied = topology.apply(index, &change);
+            if topology.satisfies(&change) {
                 prop_assert_eq!(applied.map(|next| next.changed()), Ok(topology.changed()));
             } else if let Ok(next) = applied {
                 prop_assert_eq!(next.changed(), index);
@@ -244,7 +280,7 @@ mod tests {
 
         #[test]
         fn a_rehearsal_tells_each_command_apart(topology in any_topology(), changes in vec(any_change(), 0..5)) {
-            let verdicts = topology.rehearse_changes(&changes);
+            let verdicts = topology.rehearse(&changes);
             let legal: Vec<_> =
                 changes.iter().zip(&verdicts).filter(|(_, verdict)| verdict.is_ok()).map(|(c, _)| c.clone()).collect();
             let index = LogIndex(topology.applied().0 + 1);

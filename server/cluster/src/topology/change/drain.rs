@@ -50,9 +50,8 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::TopologyChange as Change;
-    use crate::topology::Role;
     use crate::topology::arbitrary::{after, alone, joiner, node_id};
+    use crate::topology::{Role, TopologyChange as Change};
 
     /// Node 1 with all slots, and the others in sync with it.
     fn copies(count: u8) -> Result<Topology, Rejected> {

@@ -5,8 +5,7 @@
 
 use nuthatch_proto::ids::LogIndex;
 
-use crate::internal::TopologyChange;
-use crate::topology::{Grant, Shard, Topology};
+use crate::topology::{Grant, Shard, Topology, TopologyChange};
 
 impl Topology {
     /// Asserts that those changes, applied to `before` at that index, may lead to this topology.

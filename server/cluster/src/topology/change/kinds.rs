@@ -5,10 +5,9 @@ use std::sync::Arc;
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ShardId};
 use nuthatch_proto::slot::Slot;
 
-use crate::internal::Property;
 use crate::topology::{
     AbortReason, Address, ClusterVersion, CopyReport, Grant, Joiner, LibraryUpdate, MigrationId, NodeState,
-    ProcessId, Profile, Role, SlotRange, StorageId, UserUpdate,
+    ProcessId, Profile, Property, Role, SlotRange, StorageId, UserUpdate,
 };
 
 /// A change of the topology.

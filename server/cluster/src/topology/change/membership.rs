@@ -167,7 +167,7 @@ impl Topology {
 mod tests {
     use super::super::super::arbitrary::{alone, joiner, node_id};
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
 
     fn numbered(number: usize) -> NodeId {
         let mut id = [0xee; 20];
@@ -179,12 +179,12 @@ mod tests {
         let id = numbered(number);
         let joiner = Joiner { id, shard: nuthatch_proto::ids::ShardId(id.0), ..joiner(2, Vec::new()) };
         let index = LogIndex(topology.applied().0 + 1);
-        topology.apply_change(index, &TopologyChange::Join { joiner, role: Role::Watcher })
+        topology.apply(index, &TopologyChange::Join { joiner, role: Role::Watcher })
     }
 
     fn forget(topology: &Topology, id: NodeId) -> Result<Topology, Rejected> {
         let index = LogIndex(topology.applied().0 + 1);
-        topology.apply_change(index, &TopologyChange::Forget { node: id, by: node_id(1) })
+        topology.apply(index, &TopologyChange::Forget { node: id, by: node_id(1) })
     }
 
     #[test]

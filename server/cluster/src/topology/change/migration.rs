@@ -197,7 +197,7 @@ mod tests {
     use super::super::super::migration::Holding;
     use super::super::super::node::{NodeState, Role};
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
 
     fn ranges(spans: &[(u16, u16)]) -> Vec<SlotRange> {
         let range = |&(first, last)| SlotRange::from_numbers(first, last).expect("a range");
@@ -247,7 +247,7 @@ mod tests {
         let committed = after(&begun, &commit(last(&begun))).expect("nothing has changed");
         check(&committed, MigrationState::Committed, 2);
         assert_eq!(held(&committed), [Holding::Kept, Holding::Own]);
-        assert!(committed.satisfies_change(&commit(last(&committed))), "a repetition is harmless");
+        assert!(committed.satisfies(&commit(last(&committed))), "a repetition is harmless");
         let id = last(&committed).id;
         let abort = TopologyChange::AbortMigration { id, reason: AbortReason::Cancelled };
         assert_eq!(after(&committed, &abort), Err(Rejected::MigrationCommitted));

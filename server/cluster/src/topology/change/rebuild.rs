@@ -209,7 +209,7 @@ mod tests {
     use super::super::super::arbitrary::{after, any_topology, copied, grow, joiner, node_id, shard_id};
     use super::super::super::{ClusterVersion, CopyReport};
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
     use crate::topology::property::codec::read::recovered_in;
 
     const NEW: GroupId = GroupId([7; 16]);

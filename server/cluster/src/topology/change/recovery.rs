@@ -124,9 +124,9 @@ mod tests {
     use super::super::super::{NodeState, ProcessId, Profile, ProposalId, StorageId};
     use super::super::settings::MAX_MEMBER_SETTINGS;
     use super::*;
-    use crate::internal::{Proposal, TopologyChange};
     use crate::replication::durability::DURABILITY;
     use crate::topology::property::codec::read::recovered_in;
+    use crate::topology::{Proposal, TopologyChange};
 
     /// Node 1 is the primary, node 2 is in sync, node 3 is not.
     fn cluster() -> Topology {

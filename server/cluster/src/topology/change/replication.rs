@@ -283,7 +283,7 @@ mod tests {
     use super::super::super::node::{NodeState, Role};
     use super::super::super::slots::SlotRange;
     use super::*;
-    use crate::internal::TopologyChange;
+    use crate::topology::TopologyChange;
 
     fn shard(topology: &Topology) -> &Shard {
         topology.shard(shard_id(1)).expect("it stays")

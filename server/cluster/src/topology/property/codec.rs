@@ -9,7 +9,6 @@ use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 
 use super::{Property, Seeds};
 use crate::intent::RECENT_REMOVALS;
-use crate::internal::TopologyChange;
 use crate::placement::MACHINE;
 use crate::rebalance::Order;
 use crate::standby::frame::SEEDS_MAX;
@@ -17,7 +16,7 @@ use crate::standby::pair::{PAIR, Pair, SEEDS};
 use crate::topology::change::MAX_VALUE;
 use crate::topology::ports::PortKind;
 use crate::topology::rejected::Refusal;
-use crate::topology::{ClusterVersion, DATABASES, Rejected, Topology};
+use crate::topology::{ClusterVersion, DATABASES, Rejected, Topology, TopologyChange};
 
 const HISTORY: &str = "standby-history";
 const REVISION: &str = "intent-revision";

@@ -4,9 +4,8 @@ use proptest::prelude::*;
 
 use super::codec::read::*;
 use super::*;
-use crate::internal::Proposal;
-use crate::topology::ProposalId;
-use crate::topology::arbitrary::{after, alone};
+use crate::topology::arbitrary::{after, alone, copied, node_id};
+use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId};
 
 const NODE: NodeId = NodeId([0xab; 20]);
 const SHARD: ShardId = ShardId([0xab; 20]);
@@ -84,6 +83,43 @@ fn a_proposal_keeps_its_bytes() {
     let bytes =
         [b"\x0a\x14", &NODE.0[..], b"\x10\x01\x1a\x16\x62\x14\x0a\x0fstandby-history\x12\x015"].concat();
     assert_eq!(proposal(Property::StandbyHistory(5).into()).encode(), bytes);
+}
+
+#[test]
+fn settings_obey_the_rules_of_their_properties_however_they_are_written() {
+    let no_import = Some("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time");
+    let config = |key: &str, value: &str| codec::decode(key.to_owned(), Some(value.to_owned()));
+    let mut topology = copied().at_version(ClusterVersion::V4);
+    for (change, error) in [
+        (config("standby", "nonsense"), Some("ERR Invalid standby role")),
+        (
+            config("standby", "1 standby 2 7 8 4 0 9 0 0"),
+            Some("TRYAGAIN The cluster's standby role has changed meanwhile"),
+        ),
+        (
+            config("standby", "1 standby 02 7 8 4 0 9 0 0"),
+            Some("TRYAGAIN The cluster's standby role has changed meanwhile"),
+        ),
+        (config("standby", "1 standby 01 7 8 4 0 9 0 0"), None),
+        (config("import x", "y"), no_import),
+        (config(&format!("import {}", node_id(1)), "h 1"), no_import),
+        (config("standby", "1 active 2 7 8 4 0 9 0 0"), None),
+        (config("import x", "y"), None),
+        (config("standby", "1 standby 3 7 8 4 0 9 0 0"), no_import),
+        (
+            config("intent-revision", "01"),
+            Some("TRYAGAIN Another drain or removal changed the cluster at the same time"),
+        ),
+        (config("intent-revision", "1"), None),
+    ] {
+        let index = LogIndex(topology.applied().0 + 1);
+        let proposal = Proposal { id: ProposalId { node: node_id(1), seq: index.0 }, changes: vec![change] };
+        assert_eq!(Proposal::decode(&proposal.encode()).as_ref(), Ok(&proposal));
+        let (next, outcome) = topology.apply_proposal(index, &proposal);
+        let refused = error.map(|error| Outcome::Rejected { index, error: error.to_owned() });
+        assert_eq!(outcome, refused.unwrap_or(Outcome::Applied(index)), "{proposal:?}");
+        topology = next;
+    }
 }
 
 #[test]

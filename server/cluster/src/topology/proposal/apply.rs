@@ -3,9 +3,8 @@
 use nuthatch_proto::ids::LogIndex;
 
 use super::{MAX_CHANGES, Outcome, ProposalId};
-use crate::internal::TopologyChange;
 use crate::topology::rejected::Refusal;
-use crate::topology::{Rejected, Topology};
+use crate::topology::{Rejected, Topology, TopologyChange};
 
 /// Changes to be applied together or not at all.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +18,7 @@ pub struct Proposal {
 impl Topology {
     /// Applies the log entry at `index`: all of the proposal's changes or none, and what came of it. The entry counts as
     /// applied either way.
-    pub(crate) fn apply_entry(&self, index: LogIndex, proposal: &Proposal) -> (Self, Outcome) {
+    pub fn apply_proposal(&self, index: LogIndex, proposal: &Proposal) -> (Self, Outcome) {
         if let Some(outcome) = self.outcomes.get(proposal.id) {
             return (self.advanced(index), outcome.clone());
         }
@@ -91,15 +90,15 @@ mod tests {
         let first = u64::MAX - 10;
         let numbers: Vec<_> = (0..=last).map(|number| first.wrapping_add(number ^ 1)).collect();
         for (seq, index) in numbers.iter().zip(2..) {
-            topology = topology.apply_entry(LogIndex(index), &nothing(*seq)).0;
+            topology = topology.apply_proposal(LogIndex(index), &nothing(*seq)).0;
         }
         for (seq, index) in numbers.iter().zip(2..) {
             let first_outcome = Outcome::Applied(LogIndex(index));
             let refused = Outcome::Rejected { index: LogIndex(500), error: Rejected::Outdated.to_string() };
-            let (_, again) = topology.apply_entry(LogIndex(500), &nothing(*seq));
+            let (_, again) = topology.apply_proposal(LogIndex(500), &nothing(*seq));
             assert!(again == first_outcome || again == refused, "{seq} was applied again: {again:?}");
         }
-        let (_, other_life) = topology.apply_entry(LogIndex(500), &nothing(1 << 60));
+        let (_, other_life) = topology.apply_proposal(LogIndex(500), &nothing(1 << 60));
         assert_eq!(other_life, Outcome::Applied(LogIndex(500)));
     }
 
@@ -107,7 +106,7 @@ mod tests {
     fn the_oldest_outcome_goes_first() {
         let count = OUTCOMES_PER_NODE as u64;
         let topology = (0..=count)
-            .fold(alone(), |topology, seq| topology.apply_entry(LogIndex(2 + seq), &nothing(seq)).0);
+            .fold(alone(), |topology, seq| topology.apply_proposal(LogIndex(2 + seq), &nothing(seq)).0);
         assert_eq!(topology.outcome(nothing(0).id), None);
         assert_eq!(topology.outcome(nothing(1).id), Some(&Outcome::Applied(LogIndex(3))));
         assert_eq!(topology.outcome(nothing(count).id), Some(&Outcome::Applied(LogIndex(2 + count))));
@@ -115,24 +114,24 @@ mod tests {
 
     #[test]
     fn old_outcomes_of_all_nodes_go() {
-        let mut topology = alone().apply_entry(LogIndex(2), &nothing(1)).0;
-        topology = topology.apply_entry(LogIndex(1 + OUTCOME_ENTRIES), &nothing(2)).0;
+        let mut topology = alone().apply_proposal(LogIndex(2), &nothing(1)).0;
+        topology = topology.apply_proposal(LogIndex(1 + OUTCOME_ENTRIES), &nothing(2)).0;
         assert!(topology.outcome(nothing(1).id).is_some());
-        topology = topology.apply_entry(LogIndex(2 + OUTCOME_ENTRIES), &nothing(3)).0;
+        topology = topology.apply_proposal(LogIndex(2 + OUTCOME_ENTRIES), &nothing(3)).0;
         assert!(topology.outcome(nothing(1).id).is_none() && topology.outcome(nothing(2).id).is_some());
     }
 
     #[test]
     fn a_strangers_outcome_is_not_kept() {
         let proposal = Proposal { id: ProposalId { node: node_id(6), seq: 1 }, changes: Vec::new() };
-        let (topology, outcome) = alone().apply_entry(LogIndex(2), &proposal);
+        let (topology, outcome) = alone().apply_proposal(LogIndex(2), &proposal);
         assert_eq!((outcome, topology.outcome(proposal.id)), (Outcome::Applied(LogIndex(2)), None));
     }
 
     #[test]
     fn a_proposal_holds_only_so_many_changes() {
         let changes = vec![TopologyChange::AssignByRing; MAX_CHANGES + 1];
-        let (topology, outcome) = alone().apply_entry(LogIndex(2), &Proposal { changes, ..nothing(1) });
+        let (topology, outcome) = alone().apply_proposal(LogIndex(2), &Proposal { changes, ..nothing(1) });
         let error = Rejected::TooManyChanges(MAX_CHANGES).to_string();
         assert_eq!(outcome, Outcome::Rejected { index: LogIndex(2), error });
         assert_eq!((topology.applied(), topology.changed()), (LogIndex(2), LogIndex(1)));

@@ -12,7 +12,7 @@ use super::super::node::{Joiner, ProcessId, Role};
 use super::super::property::codec;
 use super::super::proposal::ProposalId;
 use super::{DecodeError, libraries, migration, recovery, replication, scripts, users};
-use crate::internal::{Proposal, TopologyChange};
+use crate::topology::{Proposal, TopologyChange};
 
 impl Proposal {
     /// The proposal as bytes: the data of a log entry.

@@ -6,7 +6,7 @@ use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::{TopologyLibraries, TopologyLibrary, topology_change as kinds};
 
 use super::super::{LibraryRecords, LibraryUpdate};
-use crate::internal::TopologyChange;
+use crate::topology::TopologyChange;
 
 fn to_message(name: &str, code: Option<&Arc<[u8]>>) -> TopologyLibrary {
     TopologyLibrary { name: name.to_owned(), code: code.map(|code| code.to_vec().into()) }

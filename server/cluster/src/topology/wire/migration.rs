@@ -6,7 +6,7 @@ use nuthatch_proto::internal::rpc::{self, TopologyAbortReason as Reason, Topolog
 
 use super::super::migration::{AbortReason, Migration, MigrationId, MigrationState};
 use super::DecodeError;
-use crate::internal::TopologyChange;
+use crate::topology::TopologyChange;
 
 fn id(number: u64) -> Result<MigrationId, DecodeError> {
     super::counter(number, "a migration's id").map(MigrationId)

@@ -8,7 +8,7 @@ use nuthatch_proto::internal::rpc::topology_change as kinds;
 
 use super::super::{Address, CopyReport, Grant, ProcessId, Restarted, StorageId};
 use super::{DecodeError, grant_message, required_grant};
-use crate::internal::TopologyChange;
+use crate::topology::TopologyChange;
 
 pub(super) fn to_register(
     node: NodeId,

@@ -9,7 +9,7 @@ use nuthatch_proto::internal::rpc::topology_change as kinds;
 
 use super::super::shard::Grant;
 use super::{DecodeError, grant_message};
-use crate::internal::TopologyChange;
+use crate::topology::TopologyChange;
 
 /// What a primary went by, and itself.
 type Seen = (ShardId, Epoch, u64, Grant);

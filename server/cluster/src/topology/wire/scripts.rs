@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use nuthatch_proto::internal::rpc::TopologyScripts;
 
-use crate::internal::ScriptRecords;
+use crate::topology::ScriptRecords;
 
 pub(super) fn to_message(flushes: u64, texts: &[Arc<[u8]>]) -> TopologyScripts {
     TopologyScripts { flushes, texts: texts.iter().map(|text| text.to_vec().into()).collect() }

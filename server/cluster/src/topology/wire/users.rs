@@ -4,7 +4,7 @@ use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::{TopologyUser, topology_change as kinds};
 
 use super::super::{UserRecord, UserRecords, UserUpdate};
-use crate::internal::TopologyChange;
+use crate::topology::TopologyChange;
 
 pub(super) fn to_change(updates: &[UserUpdate]) -> kinds::Kind {
     let message = |UserUpdate { name, rules, configured, expected }| TopologyUser {

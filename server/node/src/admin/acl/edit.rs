@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_acl::{self as acl, DEFAULT_USER, Dialect, Options, User, user_name};
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::Rejected;
+use nuthatch_cluster::topology::{Rejected, TopologyChange};
 use nuthatch_config::read_acl_file;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -120,7 +119,7 @@ impl<'a> Edit<'a> {
             let change = TopologyChange::SetUsers { updates };
             // The leader would drop these without an answer.
             if let [Err(rejected @ (Rejected::VersionTooLow { .. } | Rejected::UsersTooLarge(_)))] =
-                &cluster.topology().rehearse_changes([&change])[..]
+                &cluster.topology().rehearse([&change])[..]
             {
                 return Err(rejected.to_string());
             }

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::{ClusterVersion, NodeState, Rejected};
+use nuthatch_cluster::topology::{ClusterVersion, NodeState, Rejected, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::time::sleep;
@@ -80,7 +79,7 @@ pub(super) async fn replicate(call: &Call<'_>) -> Result<(), Refusal> {
         return Err(Rejected::ReplicateMyself.to_string());
     }
     let change = TopologyChange::Replicate { node: view.me, primary };
-    let verdict = view.topology.rehearse_changes([&change]).into_iter().collect::<Result<(), Rejected>>();
+    let verdict = view.topology.rehearse([&change]).into_iter().collect::<Result<(), Rejected>>();
     verdict.map_err(|rejected| rejected.to_string())?;
     let is_primary = view.topology.shard_of(view.me).is_some_and(|shard| shard.primary.node == view.me);
     if is_primary && slots::holds_keys(call) {
@@ -128,7 +127,7 @@ pub(super) async fn accept_copy(call: &Call<'_>) -> Result<(), Refusal> {
     }
     let change = TopologyChange::AcceptCopy { shard: shard.id, epoch: shard.epoch, member };
     // A leader of cluster version 1 cannot decode the change, so it could not say why it refuses.
-    let verdict = view.topology.rehearse_changes([&change]).into_iter().collect::<Result<(), Rejected>>();
+    let verdict = view.topology.rehearse([&change]).into_iter().collect::<Result<(), Rejected>>();
     verdict.map_err(|rejected| rejected.to_string())?;
     make(call, change).await?;
     tracing::warn!(shard = %shard.id, offset = report.offset.0, "CLUSTER ACCEPT-COPY: writes that this copy lacks are lost");

@@ -6,7 +6,7 @@
 //!
 //! Each reply begins with the index of the metadata log at which the register was so.
 
-use nuthatch_cluster::internal::{Property, property};
+use nuthatch_cluster::topology::{Property, property};
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::words::{is, text};

@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::rebalance::{self, Scope, UNIT_SLOTS, Unit};
 use nuthatch_cluster::topology::migration::MAX_MIGRATIONS;
-use nuthatch_cluster::topology::{AbortReason, Migration, MigrationState, Rejected, SlotRange, Topology};
+use nuthatch_cluster::topology::{
+    AbortReason, Migration, MigrationState, Rejected, SlotRange, Topology, TopologyChange,
+};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};

@@ -3,9 +3,9 @@
 //! `nuthatch_cluster::intent` plans a request, and the metadata leader carries it out. This file adds the checks that
 //! need a running node. All checks come before the one proposal, so a refused command changes nothing.
 
-use nuthatch_cluster::intent::Request;
-use nuthatch_cluster::internal::{KnownError, Plan, Property, property};
-use nuthatch_cluster::topology::{MAX_NODES, Shard, Topology};
+use nuthatch_cluster::KnownError;
+use nuthatch_cluster::intent::{Plan, Request};
+use nuthatch_cluster::topology::{MAX_NODES, Property, Shard, Topology, property};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;

@@ -1,6 +1,6 @@
 //! CLUSTER RECOVER, the command behind `nuthatch recover`.
 
-use nuthatch_cluster::internal::Property;
+use nuthatch_cluster::topology::Property;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::words::{is, text};

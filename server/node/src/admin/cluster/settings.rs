@@ -2,9 +2,8 @@
 //!
 //! Such options are set apart from the node's own: what is agreed with others and what is not cannot be all or nothing.
 
-use nuthatch_cluster::internal::{Property, TopologyChange};
 use nuthatch_cluster::rebalance::AUTOMATIC;
-use nuthatch_cluster::topology::ClusterVersion;
+use nuthatch_cluster::topology::{ClusterVersion, Property, TopologyChange};
 use nuthatch_config::{Config, PerUser, SetError};
 use nuthatch_proto::resp::Args;
 
@@ -50,7 +49,7 @@ pub(super) async fn unset(call: &Call<'_>) -> Result<(), Refusal> {
         let option = Config::shared_name(&name)
             .ok_or_else(|| format!("ERR '{name:.128}' is not a shared option; INFO cluster lists them"))?;
         let change = Property::SharedOption(option.to_owned(), None).into();
-        call.handle.topology().check_min_version(&change).map_err(|error| error.to_string())?;
+        call.handle.topology().check_version(&change).map_err(|error| error.to_string())?;
         if !changes.contains(&change) {
             changes.push(change);
         }
@@ -71,7 +70,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<(), Refusal> {
     }
     changes
         .iter()
-        .try_for_each(|change| topology.check_min_version(change))
+        .try_for_each(|change| topology.check_version(change))
         .map_err(|error| error.to_string())?;
     // Also where it seems to be set already: what this node knows may be old.
     let index = call.handle.commit(changes).await.map_err(|error| error.to_string())?;

@@ -2,9 +2,8 @@
 //!
 //! Nothing moves here: the leader of the metadata group moves the slots (`migration/planner`).
 
-use nuthatch_cluster::internal::{Property, TopologyChange};
 use nuthatch_cluster::rebalance::{self, Order, Scope, Unit};
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::topology::{Property, Topology, TopologyChange};
 use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::resp::ReplyWriter;
 

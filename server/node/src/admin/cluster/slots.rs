@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::mutation::Mutation;
-use nuthatch_cluster::topology::{AbortReason, Migration, SlotRange, Topology};
+use nuthatch_cluster::topology::{AbortReason, Migration, SlotRange, Topology, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
@@ -208,7 +207,7 @@ async fn give(call: &Call<'_>, slot: Slot, id: &[u8]) -> Result<(), Refusal> {
     let change = TopologyChange::SetSlotNode { slot, node, expected: owned_by.map(|shard| shard.id) };
     match owned_by.map(|shard| shard.primary.node) {
         // redis-cli tells this to every node when one has made the change.
-        _ if view.topology.satisfies_change(&change) => Ok(()),
+        _ if view.topology.satisfies(&change) => Ok(()),
         None => make(call, change).await,
         Some(owner) if owner == view.me && moves(call, slot, node).await? => {
             call.handle.await_move(slot).await.map_err(|error| error.to_string())?;

@@ -3,11 +3,10 @@
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::internal::standby::history;
-use nuthatch_cluster::internal::{Property, Seeds, property};
 use nuthatch_cluster::standby::frame::SEEDS_MAX;
+use nuthatch_cluster::standby::history;
 use nuthatch_cluster::standby::pair::{CONFLICT, Pair, Role, cluster_key};
-use nuthatch_cluster::topology::ClusterVersion;
+use nuthatch_cluster::topology::{ClusterVersion, Property, Seeds, property};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
@@ -76,7 +75,7 @@ async fn set(
     let seeds = seeds.map(|(is_tls, addresses)| Seeds::new(is_tls, &addresses));
     let mut changes = vec![Property::Pair(pair).into()];
     let topology = call.handle.topology();
-    topology.check_min_version(&changes[0]).map_err(|error| error.to_string())?;
+    topology.check_version(&changes[0]).map_err(|error| error.to_string())?;
     // The history depends on the role before, which this node may not have seen yet.
     if pair.role.is_writable() && pair.revision != topology.pair().revision.wrapping_add(1) {
         return Err(CONFLICT.to_owned());

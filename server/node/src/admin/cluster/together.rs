@@ -5,8 +5,7 @@
 //!
 //! Source: what redis-cli 7.0.15 sends, and which replies it looks at.
 
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::{NodeState, SlotRange};
+use nuthatch_cluster::topology::{NodeState, SlotRange, TopologyChange};
 use nuthatch_engine::internal::OnBusy;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -39,7 +38,7 @@ pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, mut reply
     let view = handle.view();
     let mut parts: Vec<Part> =
         queue.requests().map(|(spec, args)| part(node, session, &view, spec, args)).collect();
-    let verdicts = view.topology.rehearse_changes(parts.iter().filter_map(Part::change));
+    let verdicts = view.topology.rehearse(parts.iter().filter_map(Part::change));
     let changing = parts.iter_mut().filter(|part| part.change().is_some());
     for (part, verdict) in changing.zip(verdicts) {
         if let Err(rejected) = verdict {

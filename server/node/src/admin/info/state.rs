@@ -5,8 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nuthatch_cluster::internal::property;
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::topology::{Topology, property};
 use nuthatch_proto::REDIS_VERSION;
 
 use super::{Page, Source, system};

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::{ScriptRecords, property};
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::topology::{ScriptRecords, Topology, property};
 use nuthatch_config::{Config, SetError, Settings};
 use nuthatch_lua::{Digest, Retention, Source};
 use tokio::task::spawn_blocking;

@@ -5,10 +5,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::stopping::{
-    ClusterStatus, MemberStatus, cluster_status, reason_to_stay_without,
+use nuthatch_cluster::placement::stopping::{
+    ClusterStatus, MemberStatus, cluster_status, reason_to_stay, reason_to_stay_without,
 };
-use nuthatch_cluster::placement::reason_to_stay;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Node, Role};
 use nuthatch_proto::ids::NodeId;

@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::rebalance::Unit;
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{Grant, Shard, Topology};
+use nuthatch_cluster::topology::{Grant, Shard, Topology, TopologyChange};
 use nuthatch_cluster::views::{Link, LocalView};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use nuthatch_cluster::intent;
-use nuthatch_cluster::internal::{KnownError, Step};
+use nuthatch_cluster::KnownError;
+use nuthatch_cluster::intent::{self, Step};
 use nuthatch_cluster::topology::{Grant, Topology};
 use nuthatch_proto::ids::NodeId;
 use tokio::time::sleep;

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::internal::{Proposal, TopologyChange};
-use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome};
+use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome, Proposal, TopologyChange};
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::cluster_server::{Cluster, ClusterServer};
 use nuthatch_proto::internal::rpc::{

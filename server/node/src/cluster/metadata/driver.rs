@@ -23,13 +23,11 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Instant;
 
-use nuthatch_cluster::internal::Proposal;
-use nuthatch_cluster::internal::property;
 use nuthatch_cluster::metadata::{self, Machine, MetadataConfig, Persisted, ProposeError};
 use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{
-    Address, GroupId, Joiner, Migration, Node, Outcome, ProcessId, ProposalId, RaftId, Role, Shard,
-    SlotRange, Topology,
+    Address, GroupId, Joiner, Migration, Node, Outcome, ProcessId, Proposal, ProposalId, RaftId, Role, Shard,
+    SlotRange, Topology, property,
 };
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind};
@@ -289,7 +287,7 @@ impl Driver {
         let refusal = match () {
             () if self.machine.status().group != group => Some(NotTaken::NotLeader),
             () if self.pending_join.is_some() => Some(NotTaken::Joining),
-            () => match self.machine.submit(proposal) {
+            () => match self.machine.propose(proposal) {
                 Ok(()) => None,
                 Err(ProposeError::NotLeader { .. }) => Some(NotTaken::NotLeader),
                 Err(ProposeError::TooLong) => Some(NotTaken::TooLong),

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{KnownError, Proposal, TopologyChange};
-use nuthatch_cluster::topology::{CopyReport, Node, ProcessId, Topology};
+use nuthatch_cluster::KnownError;
+use nuthatch_cluster::topology::{CopyReport, Node, ProcessId, Proposal, Topology, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
 use tokio::time::timeout;

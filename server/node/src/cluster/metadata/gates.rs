@@ -324,8 +324,9 @@ fn sweep(engine: &Engine, departures: &Departures, reclaimer: &Reclaimer<Removed
 
 #[cfg(test)]
 pub(super) mod tests {
-    use nuthatch_cluster::internal::TopologyChange;
-    use nuthatch_cluster::topology::{Address, Grant, GroupId, Joiner, ProcessId, Role, StorageId};
+    use nuthatch_cluster::topology::{
+        Address, Grant, GroupId, Joiner, ProcessId, Role, StorageId, TopologyChange,
+    };
     use nuthatch_engine::internal::execute;
     use nuthatch_engine::{EngineOptions, NoEffects};
     use nuthatch_proto::ids::LogIndex;
@@ -352,11 +353,11 @@ pub(super) mod tests {
     pub(crate) fn two_nodes() -> Topology {
         let one = Topology::singleton(GroupId([1; 16]), LogIndex(1), joiner(1, vec![SlotRange::ALL]));
         let join = TopologyChange::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher };
-        one.apply_change(LogIndex(2), &join).expect("it is new")
+        one.apply(LogIndex(2), &join).expect("it is new")
     }
 
     pub(crate) fn after(topology: &Topology, change: TopologyChange) -> Topology {
-        topology.apply_change(LogIndex(topology.applied().0 + 1), &change).expect("it is legal")
+        topology.apply(LogIndex(topology.applied().0 + 1), &change).expect("it is legal")
     }
 
     /// What the driver does when that topology comes.

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::{Node, NodeState};
+use nuthatch_cluster::topology::{Node, NodeState, TopologyChange};
 use nuthatch_cluster::views::PeerView;
 use nuthatch_proto::ids::Timestamp;
 

@@ -2,8 +2,7 @@
 //!
 //! `ops/import` sets and clears them. While a shard has one, it answers reads with LOADING.
 
-use nuthatch_cluster::internal::{Property, TopologyChange, property};
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::topology::{Property, Topology, TopologyChange, property};
 use nuthatch_proto::ids::{NodeId, ShardId};
 
 /// Whether the shard of that node has a part only of what it takes in.

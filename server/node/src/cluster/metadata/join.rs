@@ -17,8 +17,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{Proposal, TopologyChange};
-use nuthatch_cluster::topology::{Address, GroupId, Joiner, ProposalId, Role, Topology};
+use nuthatch_cluster::topology::{
+    Address, GroupId, Joiner, Proposal, ProposalId, Role, Topology, TopologyChange,
+};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{
     InviteRequest, JoinRequest, NodeAddress, invite_response, join_response,

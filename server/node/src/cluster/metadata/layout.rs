@@ -6,8 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{Property, TopologyChange, form_single_shard, property};
-use nuthatch_cluster::topology::{ClusterVersion, DATABASES, LAYOUT, Layout, Topology};
+use nuthatch_cluster::placement::form_single_shard;
+use nuthatch_cluster::topology::{
+    ClusterVersion, DATABASES, LAYOUT, Layout, Property, Topology, TopologyChange, property,
+};
 use nuthatch_engine::Engine;
 use tokio::time::sleep;
 use tonic::Request;

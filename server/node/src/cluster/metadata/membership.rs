@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::{GroupId, Rejected, Role};
+use nuthatch_cluster::topology::{GroupId, Rejected, Role, TopologyChange};
 use nuthatch_proto::ids::LogIndex;
 use tokio::time::timeout;
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{Property, Step, TopologyChange, assign_replicas, next_steps, property};
-use nuthatch_cluster::placement::{self, Swap};
+use nuthatch_cluster::intent::{Step, next_steps};
+use nuthatch_cluster::placement::{self, Swap, assign_replicas};
+use nuthatch_cluster::topology::{Property, TopologyChange, property};
 use tokio::time::sleep;
 
 use super::propose::Proposer;
@@ -28,7 +29,7 @@ pub(crate) async fn publish_profile(proposer: Arc<Proposer>) {
             changes.push(Property::Machine(view.me, machine).into());
         }
         changes.extend(proposer.layout.unpublished(view));
-        changes.retain(|change| view.topology.check_min_version(change).is_ok());
+        changes.retain(|change| view.topology.check_version(change).is_ok());
         (!changes.is_empty()).then_some(changes)
     };
     while let Some(changes) = proposer.views.until(due).await {

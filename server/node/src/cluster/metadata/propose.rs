@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::internal::{KnownError, Proposal, TopologyChange};
-use nuthatch_cluster::topology::{Node, Outcome, ProposalId, Rejected};
+use nuthatch_cluster::KnownError;
+use nuthatch_cluster::topology::{Node, Outcome, Proposal, ProposalId, Rejected, TopologyChange};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::internal::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;

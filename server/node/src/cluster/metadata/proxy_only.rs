@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nuthatch_cluster::internal::{Proposal, TopologyChange};
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{ClusterVersion, Joiner, Role, Topology};
+use nuthatch_cluster::topology::{ClusterVersion, Joiner, Proposal, Role, Topology, TopologyChange};
 use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{sleep, timeout};
@@ -175,7 +174,7 @@ impl Members {
     /// On the leader: why a proxy-only node may not join. It retries for ever, so a refusal must cost no log entry.
     pub(super) async fn refuse_proxy_node(&self, proposal: &Proposal) -> Option<String> {
         let [change @ TopologyChange::JoinProxy { joiner }] = &proposal.changes[..] else { return None };
-        if let Some(Err(rejected)) = self.views.get().topology.rehearse_changes([change]).pop() {
+        if let Some(Err(rejected)) = self.views.get().topology.rehearse([change]).pop() {
             return Some(rejected.to_string());
         }
         // Its subscribers would miss messages, and it could displace the node that is at this address.

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use nuthatch_cluster::internal::Proposal;
 use nuthatch_cluster::metadata::{Halt, Trail};
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{Address, GroupId, Joiner, Node, Outcome, RaftId, Role, Topology};
+use nuthatch_cluster::topology::{Address, GroupId, Joiner, Node, Outcome, Proposal, RaftId, Role, Topology};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::RaftMessage;
 use nuthatch_proto::slot::Slot;

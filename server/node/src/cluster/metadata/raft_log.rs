@@ -446,9 +446,8 @@ fn fault(path: &Path, source: impl Into<redb::Error>) -> RaftLogError {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::internal::{Proposal, TopologyChange};
     use nuthatch_cluster::metadata::{Machine, MetadataConfig};
-    use nuthatch_cluster::topology::{ProposalId, SlotRange};
+    use nuthatch_cluster::topology::{Proposal, ProposalId, SlotRange, TopologyChange};
     use tempfile::TempDir;
 
     use super::*;
@@ -493,7 +492,7 @@ mod tests {
             if proposed {
                 return Topology::clone(machine.topology().expect("its own"));
             }
-            proposed = machine.submit(&proposal).is_ok();
+            proposed = machine.propose(&proposal).is_ok();
         }
     }
 

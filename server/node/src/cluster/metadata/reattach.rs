@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 pub(crate) use nuthatch_cluster::forwarding::entry::{Attached, sole_shard};
-use nuthatch_cluster::internal::property::lossless_since;
+use nuthatch_cluster::topology::property::lossless_since;
 use nuthatch_cluster::topology::{Node, NodeState, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, Timestamp};
 use nuthatch_proto::internal::rpc::ReattachRequest;

@@ -8,8 +8,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
-use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected};
+use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
 use tokio::time::sleep;
 
 use super::duplicates::exit_if_duplicate;

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::Property;
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::topology::{Property, Topology};
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::internal::rpc::SurveyRequest;
 use tokio::time::sleep;

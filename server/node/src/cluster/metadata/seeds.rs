@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nuthatch_cluster::internal::{KnownError, TopologyChange};
+use nuthatch_cluster::KnownError;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::Layout;
+use nuthatch_cluster::topology::{Layout, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
 use nuthatch_proto::slot::SLOT_COUNT;

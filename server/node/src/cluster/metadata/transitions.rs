@@ -3,8 +3,8 @@
 //! Events are derived by comparing consecutive views, so a change is logged whatever caused it. A node that catches up
 //! from a snapshot logs only the net change.
 
-use nuthatch_cluster::internal::{property, vote};
-use nuthatch_cluster::topology::{MigrationState, NodeState, Role, Shard, Topology};
+use nuthatch_cluster::metadata::vote;
+use nuthatch_cluster::topology::{MigrationState, NodeState, Role, Shard, Topology, property};
 use nuthatch_proto::ids::NodeId;
 use tracing::{info, warn};
 
@@ -130,8 +130,7 @@ fn log_migrations(before: &Topology, now: &Topology, shard: &Shard) {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::internal::TopologyChange;
-    use nuthatch_cluster::topology::{AbortReason, SlotRange};
+    use nuthatch_cluster::topology::{AbortReason, SlotRange, TopologyChange};
 
     use super::super::gates::tests::{after, two_nodes};
     use super::*;

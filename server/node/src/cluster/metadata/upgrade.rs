@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
+use nuthatch_cluster::topology::TopologyChange;
 use tokio::time::sleep;
 
 use super::{Shared, View};

@@ -25,13 +25,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_cluster::internal::{TopologyChange, vote};
+use nuthatch_cluster::metadata::vote;
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::replication::message::{Fenced, Message, Proposed};
 use nuthatch_cluster::replication::position::History;
 use nuthatch_cluster::replication::timing::{Time, Timings};
 use nuthatch_cluster::replication::{FailoverInput, Input, Member, Outcome, Output, Role, Settings};
-use nuthatch_cluster::topology::{Grant, GroupId, Outcome as Verdict, Shard};
+use nuthatch_cluster::topology::{Grant, GroupId, Outcome as Verdict, Shard, TopologyChange};
 use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats};
 use nuthatch_proto::ids::{ReplicationOffset, ShardId};
 use nuthatch_proto::slot::Slot;

@@ -14,11 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::replication::message::{Fence, Fenced, Proposed, Suspect};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Outcome};
-use nuthatch_cluster::topology::{Node, Role as NodeRole};
+use nuthatch_cluster::topology::{Node, Role as NodeRole, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::internal::rpc::{BeatRequest, FenceRequest, SuspectRequest};
 use tokio::task::JoinSet;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::replication::timing::Timings;
+use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_proto::internal::rpc::ReplicaFrame;
 use nuthatch_proto::internal::rpc::replica_frame::Frame;
 use tokio::time::sleep;

@@ -22,12 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::migration::keeping::Keeping;
 use nuthatch_cluster::migration::{AT_ONCE, Limits};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::checkpoint::State;
-use nuthatch_cluster::topology::{AbortReason, Holding, Migration, MigrationId, MigrationState, Topology};
+use nuthatch_cluster::topology::{
+    AbortReason, Holding, Migration, MigrationId, MigrationState, Topology, TopologyChange,
+};
 use nuthatch_engine::{Context, Debt, Rng, Stats};
 use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::Slot;

@@ -15,7 +15,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nuthatch_cluster::internal::{Flow, Lag};
+use nuthatch_cluster::replication::flow::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
 use nuthatch_proto::ids::ReplicationOffset;

@@ -7,8 +7,8 @@ mod ingest;
 pub(crate) mod source;
 pub(crate) mod staging;
 
-use nuthatch_cluster::internal::standby::Ancestry;
 use nuthatch_cluster::standby::Primary;
+use nuthatch_cluster::standby::ancestry::Ancestry;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note};
 use nuthatch_cluster::standby::position::Lineage;
 use nuthatch_cluster::topology::ClusterVersion;

@@ -10,9 +10,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::{KnownError, Property, TopologyChange, property, vote};
+use nuthatch_cluster::KnownError;
+use nuthatch_cluster::metadata::vote;
 use nuthatch_cluster::replication::{HandoverBlocker, Input};
-use nuthatch_cluster::topology::{ClusterVersion, Grant, Node, Shard, Topology};
+use nuthatch_cluster::topology::{
+    ClusterVersion, Grant, Node, Property, Shard, Topology, TopologyChange, property,
+};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::internal::rpc::HandOverRequest;
 use tokio::sync::oneshot;

@@ -1,6 +1,6 @@
 //! Back-pressure: the log keeps what replicas lack, and writes wait before they run while that is too much.
 //!
-//! In-sync replicas may lack a fixed number of bytes. For a joining one, its session's [`Flow`](nuthatch_cluster::internal::Flow) decides.
+//! In-sync replicas may lack a fixed number of bytes. For a joining one, its session's [`Flow`](nuthatch_cluster::replication::flow::Flow) decides.
 
 use nuthatch_cluster::replication::Role;
 use nuthatch_cluster::replication::timing::Time;

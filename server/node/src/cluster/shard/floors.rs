@@ -2,7 +2,7 @@
 //!
 //! Every link and every blocked command passes a new floor on. So it rises only when a successor's backlog might not reach it.
 
-use nuthatch_cluster::internal::receipts::{Floor, ShardEpoch};
+use nuthatch_cluster::forwarding::receipts::{Floor, ShardEpoch};
 use tokio::sync::watch;
 
 /// The floor rises so many times while the backlog fills once.

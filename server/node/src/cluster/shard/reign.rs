@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nuthatch_cluster::internal::receipts::{Floor, ShardEpoch};
+use nuthatch_cluster::forwarding::receipts::{Floor, ShardEpoch};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::replication::Standing;
 use nuthatch_cluster::replication::answer::{Patience, Seen, Stake, UNKNOWN, Verdict};

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use nuthatch_cluster::internal::DELAY_MAX_MS;
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
+use nuthatch_cluster::replication::flow::DELAY_MAX_MS;
 use nuthatch_proto::ids::ReplicationOffset;
 use tokio::sync::Notify;
 use tokio::time::timeout;

@@ -7,9 +7,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::standby::history;
 use nuthatch_cluster::replication::freshness::Missing;
 use nuthatch_cluster::routing::Access;
+use nuthatch_cluster::standby::history;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, ScriptCommand};
 use nuthatch_proto::position::Token;

@@ -1,6 +1,6 @@
 //! Tells an entry node what this primary's log says of a stamped attempt.
 
-use nuthatch_cluster::internal::receipts::{Findings, ShardEpoch, Stamp};
+use nuthatch_cluster::forwarding::receipts::{Findings, ShardEpoch, Stamp};
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use nuthatch_cluster::internal::receipts::{Findings, Receipt};
+use nuthatch_cluster::forwarding::receipts::{Findings, Receipt};
 use nuthatch_engine::Engine;
 use nuthatch_engine::internal::record::{Group, Record};
 use nuthatch_proto::ids::ReplicationOffset;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::internal::receipts::Receipt;
+use nuthatch_cluster::forwarding::receipts::Receipt;
 use tokio::sync::watch;
 
 use super::Tap;

@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use nuthatch_cluster::internal::Property;
-use nuthatch_cluster::internal::standby::refusal_text;
 use nuthatch_cluster::standby::frame::{Body, FRAME_MAX, Frame, Hello, Map, VERSION};
 use nuthatch_cluster::standby::pair::{Pair, Role};
 use nuthatch_cluster::standby::position::shard_key;
+use nuthatch_cluster::standby::refusal::refusal_text;
+use nuthatch_cluster::topology::Property;
 use nuthatch_engine::effect::record::LIBRARY_SLOT;
 use nuthatch_proto::framing;
 use nuthatch_proto::ids::{Epoch, LogIndex, ShardId};

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use nuthatch_cluster::internal::receipts::Floor;
+use nuthatch_cluster::forwarding::receipts::Floor;
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::topology::{ClusterVersion, Grant, NodeState, Topology};
 use nuthatch_proto::ids::NodeId;

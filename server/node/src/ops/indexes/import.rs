@@ -3,8 +3,7 @@
 use std::fmt::Display;
 use std::ops::Range;
 
-use nuthatch_cluster::internal::Property;
-use nuthatch_cluster::topology::ClusterVersion;
+use nuthatch_cluster::topology::{ClusterVersion, Property};
 use nuthatch_engine::internal::{ForeignSearch, check_paths};
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;

@@ -9,12 +9,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::standby::LimitedReceiver;
-use nuthatch_cluster::internal::{KnownError, Property, Seeds, Window};
+use nuthatch_cluster::KnownError;
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::{Batch, Body, Map, Request, SEEDS_MAX};
 use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::standby::receiver::Receiver;
+use nuthatch_cluster::standby::receiver::memory::LimitedReceiver;
+use nuthatch_cluster::topology::{Property, Seeds};
+use nuthatch_cluster::window::Window;
 use nuthatch_engine::libraries::{Conflicts, Edit, Libraries, Policy};
 use nuthatch_proto::ids::{Epoch, LogIndex, ShardId, Timestamp};
 use nuthatch_proto::slot::Slot;

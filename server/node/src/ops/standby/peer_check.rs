@@ -9,10 +9,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nuthatch_cluster::internal::Property;
-use nuthatch_cluster::internal::standby::generation_in_refusal;
 use nuthatch_cluster::standby::pair::{Pair, Role};
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::standby::refusal::generation_in_refusal;
+use nuthatch_cluster::topology::{Property, Topology};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 

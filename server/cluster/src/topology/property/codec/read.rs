@@ -40,7 +40,7 @@ pub(crate) fn standby_history(topology: &Topology) -> Option<u64> {
     number(topology.setting(HISTORY))
 }
 
-/// The last [`IntentRevision`](crate::internal::Property::IntentRevision), or 0.
+/// The last [`IntentRevision`](crate::topology::Property::IntentRevision), or 0.
 pub fn intent_revision(topology: &Topology) -> u64 {
     number(topology.setting(REVISION)).unwrap_or(0)
 }

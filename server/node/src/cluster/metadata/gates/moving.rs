@@ -90,9 +90,8 @@ impl Gates {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::internal::TopologyChange;
     use nuthatch_cluster::topology::migration::MAX_ENDED;
-    use nuthatch_cluster::topology::{AbortReason, ProcessId, SlotRange};
+    use nuthatch_cluster::topology::{AbortReason, ProcessId, SlotRange, TopologyChange};
     use nuthatch_engine::{Engine, EngineOptions};
     use nuthatch_proto::ids::NodeId;
 

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::metadata::pacing::batch_ms;
+use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_proto::ids::LogIndex;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

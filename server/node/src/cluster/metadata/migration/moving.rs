@@ -12,10 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::topology::migration::MAX_MIGRATIONS;
 use nuthatch_cluster::topology::{
-    AbortReason, Migration, MigrationId, MigrationState, Rejected, SlotRange, Topology,
+    AbortReason, Migration, MigrationId, MigrationState, Rejected, SlotRange, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::slot::Slot;

@@ -9,11 +9,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nuthatch_cluster::internal::{Property, TopologyChange, form_single_shard};
 use nuthatch_cluster::metadata::pacing::batch_ms;
-use nuthatch_cluster::placement::REPLICAS;
+use nuthatch_cluster::placement::{REPLICAS, form_single_shard};
 use nuthatch_cluster::rebalance::{self, AUTOMATIC, Order, Scope, Unit};
-use nuthatch_cluster::topology::{Layout, Migration, Topology};
+use nuthatch_cluster::topology::{Layout, Migration, Property, Topology, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::sleep;

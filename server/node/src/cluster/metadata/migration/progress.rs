@@ -124,9 +124,8 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::internal::TopologyChange;
     use nuthatch_cluster::topology::{
-        AbortReason, Address, GroupId, Joiner, ProcessId, Role, SlotRange, StorageId,
+        AbortReason, Address, GroupId, Joiner, ProcessId, Role, SlotRange, StorageId, TopologyChange,
     };
     use nuthatch_proto::ids::{LogIndex, NodeId, ShardId};
 
@@ -146,7 +145,7 @@ mod tests {
     #[test]
     fn times_are_noted_as_states_change_and_notes_go_with_their_migration() {
         let after = |topology: &Topology, change| {
-            topology.apply_change(LogIndex(topology.applied().0 + 1), &change).expect("it is legal")
+            topology.apply(LogIndex(topology.applied().0 + 1), &change).expect("it is legal")
         };
         let one = Topology::singleton(GroupId([1; 16]), LogIndex(1), joiner(1, vec![SlotRange::ALL]));
         let two = after(&one, TopologyChange::Join { joiner: joiner(2, Vec::new()), role: Role::Watcher });

@@ -14,12 +14,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use nuthatch_budget::Account;
-use nuthatch_cluster::internal::TopologyChange;
 use nuthatch_cluster::migration::source::Said;
 use nuthatch_cluster::migration::target::{Step, Target};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::replication::Input;
-use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId};
+use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, TopologyChange};
 use nuthatch_engine::Unapplied;
 use nuthatch_engine::internal::record::{RECORD_MAX, Record};
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
@@ -250,7 +249,7 @@ async fn compare(core: &Shares, id: MigrationId, sums: Vec<MigrationSum>) {
 /// Takes that change for agreed on before it is: for tests that break this rule.
 fn foresee(shared: &Shared, change: &TopologyChange) {
     let topology = &shared.view().topology;
-    if let Ok(foreseen) = topology.apply_change(LogIndex(topology.applied().0 + 1), change) {
+    if let Ok(foreseen) = topology.apply(LogIndex(topology.applied().0 + 1), change) {
         let _ = shared.raft.tell(MetadataEvent::Followed(Box::new(foreseen)));
     }
 }

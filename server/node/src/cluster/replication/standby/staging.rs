@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 
-use nuthatch_cluster::internal::standby::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::standby::frame::Batch;
+use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::standby::receiver::{Receiver, Update};
 use nuthatch_config::Settings;
 use nuthatch_engine::internal::Effect;

@@ -1,14 +1,14 @@
-//! The released options and results, which cannot grow.
+//! The options and results of the simulation.
 
 use std::ops::AddAssign;
 
-use super::{internal, world};
+use super::world;
 use crate::sim::seeds::Runs;
 
 /// Runs seeds.
 pub const RUNS: Runs<Options, Report> = Runs {
-    test: internal::RUNS.test,
-    run: |seed, options| world::run(seed, options.current()).map(Report::of),
+    test: "protocols standby::",
+    run: world::run,
     traced: |options| Options { trace: true, ..options },
 };
 
@@ -22,6 +22,17 @@ pub enum Scenario {
     Resumption,
     /// Switchovers and their aborts. No slot may be copied twice.
     Switchovers,
+    /// Every fault, and sources that often return from old snapshots or disk images.
+    Rollbacks,
+    /// Every fault but a source's loss of data, so no slot may need an operator. Writes also delete, and a standby's
+    /// memory is short.
+    FullStandby,
+}
+
+impl Scenario {
+    pub(super) fn allows_recopies(self) -> bool {
+        !matches!(self, Self::Resumption | Self::Switchovers)
+    }
 }
 
 /// A mistake in a driver, which the checks must notice.
@@ -35,10 +46,18 @@ pub enum Mistake {
     IgnoresDemotion,
     /// A batch's records and note are logged separately.
     SeparateNote,
-    /// A shard that restarts empty keeps its checkpoints.
+    /// A shard that restarts empty keeps its checkpoints and its history.
     KeepsCheckpoints,
     /// A source's time covers only what it has sent.
     EarlyMark,
+    /// A standby empties a slot when its replacement begins.
+    NoStaging,
+    /// A full standby takes no deletions.
+    PausesDeletions,
+    /// A shard stores no ancestry.
+    NoAncestry,
+    /// All primaries have the same run ID.
+    SameRunId,
 }
 
 /// The parameters of a run.
@@ -67,6 +86,10 @@ pub struct Report {
     pub recopies: usize,
     /// How often an operator replaced copies that had survived their source.
     pub replacements: usize,
+    /// Slots that did not fit in a standby's memory.
+    pub pauses: usize,
+    /// Copies that were discarded because their replacement did not fit beside them.
+    pub discards: usize,
 }
 
 impl AddAssign for Report {
@@ -77,32 +100,7 @@ impl AddAssign for Report {
         self.promotions += other.promotions;
         self.recopies += other.recopies;
         self.replacements += other.replacements;
-    }
-}
-
-impl Options {
-    fn current(self) -> internal::Options {
-        let scenario = match self.scenario {
-            Scenario::Everything => internal::Scenario::Everything,
-            Scenario::Resumption => internal::Scenario::Resumption,
-            Scenario::Switchovers => internal::Scenario::Switchovers,
-        };
-        let mistake = self.mistake.map(|mistake| match mistake {
-            Mistake::SendsUncommitted => internal::Mistake::SendsUncommitted,
-            Mistake::NoRemovalNote => internal::Mistake::NoRemovalNote,
-            Mistake::IgnoresDemotion => internal::Mistake::IgnoresDemotion,
-            Mistake::SeparateNote => internal::Mistake::SeparateNote,
-            Mistake::KeepsCheckpoints => internal::Mistake::KeepsCheckpoints,
-            Mistake::EarlyMark => internal::Mistake::EarlyMark,
-        });
-        internal::Options { scenario, mistake, trace: self.trace }
-    }
-}
-
-impl Report {
-    fn of(current: internal::Report) -> Self {
-        let internal::Report { writes, migrations, switchovers, promotions, recopies, replacements, .. } =
-            current;
-        Self { writes, migrations, switchovers, promotions, recopies, replacements }
+        self.pauses += other.pauses;
+        self.discards += other.discards;
     }
 }
