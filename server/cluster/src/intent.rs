@@ -16,7 +16,6 @@ use nuthatch_proto::ids::NodeId;
 
 pub use self::reconcile::{Step, is_pending, next_steps};
 pub use self::request::{Plan, RECENT_REMOVALS, Request};
-pub use crate::topology::intent::CONFLICT;
 use crate::topology::{Grant, Rejected, Shard, Topology};
 
 fn shard_of(topology: &Topology, node: NodeId) -> Result<&Shard, String> {

@@ -1,25 +1,18 @@
-//! The errors that arrive as text from the Raft log or another node, and that a node or a tool acts on.
+//! The errors that a tool gets from a node as text, and acts on.
 //!
 //! Other releases send and match the same texts, so they must not change.
 
-use crate::intent::CONFLICT;
 use crate::topology::Rejected;
-use crate::topology::migration::MAX_MIGRATIONS;
 
-const DUPLICATE_NODE: &str = "ERR Duplicate node ID: ";
 const STANDBY_FULL: &str = "paused";
 
 /// `Display` is the text on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages document the variants")]
 pub enum KnownError {
-    /// Only the rejections that [`Self::parse`] lists.
+    /// Never [`Rejected::Other`].
     #[error(transparent)]
     Rejected(Rejected),
-    #[error("{CONFLICT}")]
-    IntentChanged,
-    #[error("{DUPLICATE_NODE}{0}")]
-    DuplicateNode(String),
     #[error("ERR This node has joined or left a cluster in the meantime; the change may not have been made")]
     OtherGroup,
     #[error("ERR You should send CLUSTER FAILOVER to a replica")]
@@ -31,19 +24,14 @@ pub enum KnownError {
 impl KnownError {
     /// The inverse of `Display`.
     pub fn parse(text: &str) -> Option<Self> {
-        if let Some(reason) = text.strip_prefix(DUPLICATE_NODE) {
-            return Some(Self::DuplicateNode(reason.to_owned()));
-        }
         if text.starts_with(STANDBY_FULL) {
             return Some(Self::StandbyFull);
         }
-        let unknown_node = text.rsplit(' ').next()?.parse().map(Rejected::UnknownNode);
-        [Rejected::UserChanged, Rejected::LibrariesChanged, Rejected::TooManyMigrations(MAX_MIGRATIONS)]
-            .into_iter()
-            .chain(unknown_node)
-            .map(Self::Rejected)
-            .chain([Self::IntentChanged, Self::OtherGroup, Self::AlreadyPrimary])
-            .find(|known| known.to_string() == text)
+        let rejected = Rejected::from_text(text.to_owned());
+        if !matches!(rejected, Rejected::Other(_)) {
+            return Some(Self::Rejected(rejected));
+        }
+        [Self::OtherGroup, Self::AlreadyPrimary].into_iter().find(|known| known.to_string() == text)
     }
 }
 

@@ -10,15 +10,12 @@
 
 use std::fmt;
 
-use crate::topology::rejected::Refusal;
-use crate::topology::{GroupId, Topology, TopologyChange, property};
+use crate::topology::{GroupId, Rejected, Topology, TopologyChange, property};
 
 /// The setting that holds the [`Pair`].
 pub const PAIR: &str = "standby";
 /// The setting that says how to reach the peer: `tcp` or `tls`, then `host:port` of some nodes, separated by spaces.
 pub const SEEDS: &str = "standby-seeds";
-/// The error for a step that another one has overtaken.
-pub const CONFLICT: &str = "TRYAGAIN The cluster's standby role has changed meanwhile";
 /// After so many milliseconds, a cluster aborts a demotion that no command has finished.
 pub const DEMOTION_TIMEOUT_MS: u64 = 30_000;
 const VERSION: &str = "1";
@@ -230,20 +227,20 @@ impl fmt::Display for Pair {
 
 impl Topology {
     /// Refuses a change that the role forbids.
-    pub(crate) fn check_pair(&self, change: &TopologyChange) -> Result<(), Refusal> {
+    pub(crate) fn check_pair(&self, change: &TopologyChange) -> Result<(), Rejected> {
         let is_copied = matches!(change, TopologyChange::SetLibraries { .. }) || change.sets_search_index();
         if is_copied && self.pair().role == Role::Demoting {
-            return Err(Refusal::Switchover);
+            return Err(Rejected::Switchover);
         }
         let imports = if let Some(next) = change.new_pair() {
-            let next = next.ok_or(Refusal::InvalidPair)?;
+            let next = next.ok_or(Rejected::InvalidPair)?;
             if next.revision != self.pair().revision.wrapping_add(1) {
-                return Err(Refusal::PairChanged);
+                return Err(Rejected::PairChanged);
             }
             !next.role.is_writable() && property::has_imports(self)
         } else {
             change.starts_import() && !self.pair().role.is_writable()
         };
-        if imports { Err(Refusal::StandbyImport) } else { Ok(()) }
+        if imports { Err(Rejected::StandbyImport) } else { Ok(()) }
     }
 }

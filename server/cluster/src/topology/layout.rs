@@ -5,8 +5,7 @@
 
 use nuthatch_proto::slot::SLOT_COUNT;
 
-use super::rejected::Refusal;
-use super::{Migration, Topology};
+use super::{Migration, Rejected, Topology};
 use crate::topology::property;
 
 /// The setting that holds the layout.
@@ -62,13 +61,13 @@ impl Topology {
     }
 
     /// The error for a proposal that would lead to this topology, if the layout forbids it.
-    pub(super) fn check_layout(&self) -> Result<(), Refusal> {
+    pub(super) fn check_layout(&self) -> Result<(), Rejected> {
         let is_split = || {
             let is_whole = self.assigned() == usize::from(SLOT_COUNT) && self.ranges().len() == 1;
             (self.assigned() > 0 && !is_whole) || self.migrations.iter().any(Migration::is_syncing)
         };
         if self.layout() == Layout::Single && is_split() {
-            return Err(Refusal::SplitSingleLayout);
+            return Err(Rejected::SplitSingleLayout);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::slot::Slot;
 
 use super::ClusterVersion;
-use super::migration::AbortReason;
+use super::migration::{AbortReason, MAX_MIGRATIONS};
 
 /// Why a [`TopologyChange`](super::TopologyChange) cannot be applied. `Display` is the error's text, its code first.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -220,27 +220,58 @@ pub enum Rejected {
     /// A shard's weight is beyond what the ring takes.
     #[error("ERR The weight must be at most {0}")]
     TooHeavy(u32),
-}
-
-/// Why a proposal is refused. New reasons go here, because [`Rejected`] is public and exhaustive.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
-    #[error(transparent)]
-    Change(#[from] Rejected),
+    /// Slots would be split among shards.
     #[error("ERR With cluster-layout single, one shard owns all slots and none migrates")]
     SplitSingleLayout,
-    #[error("{}", crate::intent::CONFLICT)]
+    /// Another drain or removal has overtaken this one.
+    #[error("TRYAGAIN Another drain or removal changed the cluster at the same time")]
     IntentChanged,
-    #[error("{}", crate::standby::pair::CONFLICT)]
+    /// Another step of a standby pair has overtaken this one.
+    #[error("TRYAGAIN The cluster's standby role has changed meanwhile")]
     PairChanged,
+    /// The standby role cannot be parsed.
     #[error("ERR Invalid standby role")]
     InvalidPair,
+    /// The change would not reach the standby before it takes over.
     #[error("READONLY A switchover to the standby cluster is in progress")]
     Switchover,
+    /// Slots would have two sources.
     #[error("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time")]
     StandbyImport,
+    /// The search index's name is taken.
     #[error("Index already exists")]
     IndexExists,
+    /// The definition differs from the one that the proposer saw.
     #[error("TRYAGAIN The index or alias was changed meanwhile")]
     IndexChanged,
+    /// The leader has found another process with the node's ID. It holds the explanation.
+    #[error("{DUPLICATE_NODE}{0}")]
+    DuplicateNode(String),
+    /// A reason that is only passed on to the client.
+    #[error("{0}")]
+    Other(String),
+}
+
+const DUPLICATE_NODE: &str = "ERR Duplicate node ID: ";
+
+impl Rejected {
+    /// The inverse of `Display` for the rejections that a node or a tool acts on. All others become [`Self::Other`].
+    ///
+    /// Outcomes are stored and sent as text. Other releases match the same texts, so those must not change.
+    pub fn from_text(text: String) -> Self {
+        if let Some(reason) = text.strip_prefix(DUPLICATE_NODE) {
+            return Self::DuplicateNode(reason.to_owned());
+        }
+        let node = text.rsplit(' ').next().and_then(|word| word.parse().ok());
+        [
+            Self::UserChanged,
+            Self::LibrariesChanged,
+            Self::IntentChanged,
+            Self::TooManyMigrations(MAX_MIGRATIONS),
+        ]
+        .into_iter()
+        .chain(node.map(Self::UnknownNode))
+        .find(|known| known.to_string() == text)
+        .unwrap_or(Self::Other(text))
+    }
 }

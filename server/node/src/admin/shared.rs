@@ -8,8 +8,7 @@ pub(crate) mod follow;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::KnownError;
-use nuthatch_cluster::topology::{Property, ScriptRecords, Topology, TopologyChange, property};
+use nuthatch_cluster::topology::{Property, Rejected, ScriptRecords, Topology, TopologyChange, property};
 use nuthatch_config::Config;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
 use nuthatch_proto::resp::Args;
@@ -18,6 +17,7 @@ use super::acl::edit;
 use super::text;
 use crate::clients::users::Definition;
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 
 /// How often a change is proposed before the client is told of the conflict.
@@ -103,7 +103,7 @@ impl<'a> Changes<'a> {
                 outcome.map_err(not_stored)?;
             }
             match cluster.commit(changes).await {
-                Err(error) if error.known() == Some(KnownError::IntentChanged) => {}
+                Err(ProposeError::Rejected(Rejected::IntentChanged)) => {}
                 outcome => return outcome.map(|_| true).map_err(not_stored),
             }
         }

@@ -18,7 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{ClusterVersion, Property, Shard, TopologyChange, property};
+use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, Shard, TopologyChange, property};
 use nuthatch_proto::ids::ShardId;
 use tokio::time::{sleep, timeout};
 
@@ -52,7 +52,8 @@ fn change_replid(view: &View, shard: ShardId, replid: Option<&str>) -> Option<To
 pub(crate) async fn begin_with_part(cluster: Option<&MetadataHandle>) -> Result<(), ProposeError> {
     let Some(cluster) = cluster else { return Ok(()) };
     let view = cluster.view();
-    let shard = own_shard(&view).ok_or_else(|| ProposeError::Rejected(NOT_PRIMARY.to_owned()))?.id;
+    let shard =
+        own_shard(&view).ok_or_else(|| ProposeError::Rejected(Rejected::Other(NOT_PRIMARY.to_owned())))?.id;
     // No mark that is there came later, so none is called the same.
     let mark = Property::PartialImport(shard, view.topology.applied(), true);
     let mut changes = unmark(&view.topology, shard);

@@ -147,13 +147,13 @@ async fn update(
         let old = stored_in(&topology);
         let mut new = old.clone();
         new.remove_dangling_aliases();
-        change(&mut new).map_err(|error| ProposeError::Rejected(error.to_string()))?;
+        change(&mut new).map_err(|error| ProposeError::Rejected(Rejected::Other(error.to_string())))?;
         if new == old {
             return Ok(());
         }
         // The leader would drop a premature proposal without an answer.
         let needed = if new.aliases().next().is_some() { ClusterVersion::V7 } else { ClusterVersion::V6 };
-        check_version(cluster, needed).map_err(ProposeError::Rejected)?;
+        check_version(cluster, needed).map_err(|error| ProposeError::Rejected(Rejected::Other(error)))?;
         for changes in proposals(&old, &new, topology.version()) {
             match cluster.commit(changes).await {
                 Err(ProposeError::Rejected(_)) if cluster.topology().changed() != topology.changed() => {

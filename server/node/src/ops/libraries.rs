@@ -137,7 +137,7 @@ pub(crate) async fn propose(
             return Err(EditError::Rejected(rejected));
         }
         match cluster.commit(vec![change]).await {
-            Err(error) if error.is(Rejected::LibrariesChanged) => continue,
+            Err(ProposeError::Rejected(Rejected::LibrariesChanged)) => continue,
             outcome => outcome?,
         };
         refresh(node);
@@ -147,7 +147,7 @@ pub(crate) async fn propose(
         }
         return if is_repeat { Ok(()) } else { next.map(drop) };
     }
-    Err(ProposeError::Rejected(Rejected::LibrariesChanged.to_string()).into())
+    Err(ProposeError::Rejected(Rejected::LibrariesChanged).into())
 }
 
 /// Catches up with the topology, on a cluster node.

@@ -15,7 +15,6 @@ use crate::standby::frame::SEEDS_MAX;
 use crate::standby::pair::{PAIR, Pair, SEEDS};
 use crate::topology::change::MAX_VALUE;
 use crate::topology::ports::PortKind;
-use crate::topology::rejected::Refusal;
 use crate::topology::{ClusterVersion, DATABASES, Rejected, Topology, TopologyChange};
 
 const HISTORY: &str = "standby-history";
@@ -297,20 +296,20 @@ impl Topology {
     pub(in crate::topology) fn check_search_indexes(
         &self,
         changes: &[TopologyChange],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejected> {
         let stored = |db: &usize, name: &str| self.setting(&format!("{SEARCH_INDEX} {db} {name}"));
         let mut checked = None;
         for change in changes {
             if let TopologyChange::Set(Property::SearchCondition(db, name, expected)) = change {
                 if stored(db, name) != Some(expected.as_str()) {
-                    return Err(Refusal::IndexChanged);
+                    return Err(Rejected::IndexChanged);
                 }
                 checked = Some((db, name));
             } else if let TopologyChange::Set(Property::SearchIndex(db, name, Some(_))) = change
                 && checked != Some((db, name))
                 && stored(db, name).is_some()
             {
-                return Err(Refusal::IndexExists);
+                return Err(Rejected::IndexExists);
             }
         }
         Ok(())

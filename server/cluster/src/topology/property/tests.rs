@@ -87,19 +87,14 @@ fn a_proposal_keeps_its_bytes() {
 
 #[test]
 fn settings_obey_the_rules_of_their_properties_however_they_are_written() {
+    let pair_changed = Some("TRYAGAIN The cluster's standby role has changed meanwhile");
     let no_import = Some("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time");
     let config = |key: &str, value: &str| codec::decode(key.to_owned(), Some(value.to_owned()));
     let mut topology = copied().at_version(ClusterVersion::V4);
     for (change, error) in [
         (config("standby", "nonsense"), Some("ERR Invalid standby role")),
-        (
-            config("standby", "1 standby 2 7 8 4 0 9 0 0"),
-            Some("TRYAGAIN The cluster's standby role has changed meanwhile"),
-        ),
-        (
-            config("standby", "1 standby 02 7 8 4 0 9 0 0"),
-            Some("TRYAGAIN The cluster's standby role has changed meanwhile"),
-        ),
+        (config("standby", "1 standby 2 7 8 4 0 9 0 0"), pair_changed),
+        (config("standby", "1 standby 02 7 8 4 0 9 0 0"), pair_changed),
         (config("standby", "1 standby 01 7 8 4 0 9 0 0"), None),
         (config("import x", "y"), no_import),
         (config(&format!("import {}", node_id(1)), "h 1"), no_import),

@@ -3,7 +3,6 @@
 use nuthatch_proto::ids::LogIndex;
 
 use super::{MAX_CHANGES, Outcome, ProposalId};
-use crate::topology::rejected::Refusal;
 use crate::topology::{Rejected, Topology, TopologyChange};
 
 /// Changes to be applied together or not at all.
@@ -28,7 +27,7 @@ impl Topology {
         }
         let (mut next, outcome) = match self.apply_checked(index, &proposal.changes) {
             Ok(next) => (next, Outcome::Applied(index)),
-            Err(refusal) => (self.advanced(index), Outcome::Rejected { index, error: refusal.to_string() }),
+            Err(error) => (self.advanced(index), Outcome::Rejected { index, error: error.to_string() }),
         };
         if next.node(proposal.id.node).is_some() || next.is_forgotten(proposal.id.node) {
             next.outcomes.remember(proposal.id, outcome.clone());
@@ -46,7 +45,7 @@ impl Topology {
         self.outcomes.get(id)
     }
 
-    fn apply_checked(&self, index: LogIndex, changes: &[TopologyChange]) -> Result<Self, Refusal> {
+    fn apply_checked(&self, index: LogIndex, changes: &[TopologyChange]) -> Result<Self, Rejected> {
         self.check_revision(changes)?;
         changes.iter().try_for_each(|change| self.check_pair(change))?;
         self.check_search_indexes(changes)?;

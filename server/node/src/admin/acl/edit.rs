@@ -18,6 +18,7 @@ use crate::admin::{Call, NO_CLUSTER, config, text};
 use crate::clients::Client;
 use crate::clients::users::{Definition, Edits, Table};
 use crate::cluster::control::MetadataHandle;
+use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 use crate::state::deferral::{Deferral, Flow, Rules, Task};
 use crate::state::session::Session;
@@ -124,7 +125,7 @@ impl<'a> Edit<'a> {
                 return Err(rejected.to_string());
             }
             match cluster.commit(vec![change]).await {
-                Err(error) if error.is(Rejected::UserChanged) => {}
+                Err(ProposeError::Rejected(Rejected::UserChanged)) => {}
                 outcome => return outcome.map(drop).map_err(|error| error.to_string()),
             }
         }

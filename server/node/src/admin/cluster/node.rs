@@ -3,9 +3,8 @@
 //! `nuthatch_cluster::intent` plans a request, and the metadata leader carries it out. This file adds the checks that
 //! need a running node. All checks come before the one proposal, so a refused command changes nothing.
 
-use nuthatch_cluster::KnownError;
 use nuthatch_cluster::intent::{Plan, Request};
-use nuthatch_cluster::topology::{MAX_NODES, Property, Shard, Topology, property};
+use nuthatch_cluster::topology::{MAX_NODES, Property, Rejected, Shard, Topology, property};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
@@ -13,6 +12,7 @@ use nuthatch_proto::slot::Slot;
 use super::words::{is, node_id};
 use super::{Call, Refusal, make};
 use crate::admin::{NOT_INTEGER, SYNTAX_ERROR};
+use crate::cluster::metadata::propose::ProposeError;
 
 /// How often a request is planned again because another one came first.
 const RETRIES: usize = 16;
@@ -96,7 +96,7 @@ async fn submit(call: &Call<'_>, request: &Request) -> Result<Option<String>, Re
         }
         match call.handle.commit(changes).await {
             Ok(_) => break,
-            Err(error) if error.known() == Some(KnownError::IntentChanged) && retry < RETRIES => {}
+            Err(ProposeError::Rejected(Rejected::IntentChanged)) if retry < RETRIES => {}
             Err(error) => return Err(error.to_string()),
         }
     }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::standby::frame::SEEDS_MAX;
 use nuthatch_cluster::standby::history;
-use nuthatch_cluster::standby::pair::{CONFLICT, Pair, Role, cluster_key};
-use nuthatch_cluster::topology::{ClusterVersion, Property, Seeds, property};
+use nuthatch_cluster::standby::pair::{Pair, Role, cluster_key};
+use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, Seeds, property};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
@@ -78,7 +78,7 @@ async fn set(
     topology.check_version(&changes[0]).map_err(|error| error.to_string())?;
     // The history depends on the role before, which this node may not have seen yet.
     if pair.role.is_writable() && pair.revision != topology.pair().revision.wrapping_add(1) {
-        return Err(CONFLICT.to_owned());
+        return Err(Rejected::PairChanged.to_string());
     }
     let id = inherited.map_or_else(clock::seed, Ok).map_err(|error| format!("ERR {error}"))?;
     changes.extend(history::change(&topology, &pair, id));

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use nuthatch_cluster::KnownError;
 use nuthatch_cluster::intent::{self, Step};
-use nuthatch_cluster::topology::{Grant, Topology};
+use nuthatch_cluster::topology::{Grant, Rejected, Topology};
 use nuthatch_proto::ids::NodeId;
 use tokio::time::sleep;
 
 use super::MetadataHandle;
+use crate::cluster::metadata::propose::ProposeError;
 use crate::cluster::metadata::{View, placement};
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ impl MetadataHandle {
         }
         match self.commit(step.changes.clone()).await {
             // The next round plans again.
-            Err(error) if error.known() == Some(KnownError::IntentChanged) => Ok(()),
+            Err(ProposeError::Rejected(Rejected::IntentChanged)) => Ok(()),
             outcome => outcome.map(drop).map_err(|error| error.to_string()),
         }
     }

@@ -9,8 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::KnownError;
-use nuthatch_cluster::topology::{CopyReport, Node, ProcessId, Proposal, Topology, TopologyChange};
+use nuthatch_cluster::topology::{CopyReport, Node, ProcessId, Proposal, Rejected, Topology, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
 use tokio::time::timeout;
@@ -28,16 +27,16 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The error for a copy of the node that runs at `original`.
-pub(super) fn refusal(original: &PeerAddress) -> KnownError {
-    KnownError::DuplicateNode(format!(
+pub(super) fn refusal(original: &PeerAddress) -> Rejected {
+    Rejected::DuplicateNode(format!(
         "a node with the same ID runs at {original}, so metadata.redb was copied. To add a node, start it with \
          an empty directory. To move one, stop the original first"
     ))
 }
 
 /// Ends the process if `error` is a [`refusal`]. It has served nothing, so there is nothing to save.
-pub(super) fn exit_if_duplicate(error: Option<KnownError>) {
-    if let Some(KnownError::DuplicateNode(reason)) = error {
+pub(super) fn exit_if_duplicate(error: &Rejected) {
+    if let Rejected::DuplicateNode(reason) = error {
         tracing::error!(reason, "Exiting: duplicate node ID");
         std::process::exit(1);
     }
@@ -58,7 +57,7 @@ pub(crate) async fn check_at_startup(members: Arc<Members>) {
     let now = members.views.get();
     let is_accepted = now.is_registered() && !now.leads;
     if !is_accepted && answer.is_ok_and(|answer| is_duplicate(&answer, view.me, view.process)) {
-        exit_if_duplicate(Some(refusal(&address)));
+        exit_if_duplicate(&refusal(&address));
     }
 }
 
@@ -87,10 +86,7 @@ fn holds_last_copy(topology: &Topology, node: &Node, copy: Option<CopyReport>) -
 
 impl Members {
     /// On the leader: the refusal of a proposal that would displace a running process. An error means "not known yet".
-    pub(super) async fn refuse_duplicate(
-        &self,
-        proposal: &Proposal,
-    ) -> Result<Option<KnownError>, Unanswered> {
+    pub(super) async fn refuse_duplicate(&self, proposal: &Proposal) -> Result<Option<Rejected>, Unanswered> {
         let Some((id, process, copy)) = proposal.changes.iter().rev().find_map(newcomer) else {
             return Ok(None);
         };

@@ -326,7 +326,7 @@ impl Membership {
         };
         match outcome {
             Ok(_) => Ok(Arc::clone(&self.views.get().topology)),
-            Err(ProposeError::Rejected(text)) => Err(JoinError::Refused(text)),
+            Err(ProposeError::Rejected(rejected)) => Err(JoinError::Refused(rejected.to_string())),
             Err(
                 error @ (ProposeError::Unavailable
                 | ProposeError::NoMajority(_)

@@ -76,7 +76,9 @@ impl Membership {
         match self.proposer.propose_and_leave(vec![TopologyChange::Leave { node: view.me }]).await {
             // It was forgotten in the meantime.
             Err(ProposeError::OtherGroup) => Ok(view.topology.applied()),
-            Err(error) if error.is(Rejected::UnknownNode(view.me)) => Ok(view.topology.applied()),
+            Err(ProposeError::Rejected(Rejected::UnknownNode(unknown))) if unknown == view.me => {
+                Ok(view.topology.applied())
+            }
             left => left,
         }
     }

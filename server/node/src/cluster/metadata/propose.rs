@@ -48,7 +48,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(crate) enum ProposeError {
     /// The topology's rules refuse it.
     #[error("{0}")]
-    Rejected(String),
+    Rejected(Rejected),
     /// It is not known to be committed, and may be later.
     #[error(
         "CLUSTERDOWN The metadata group has no leader or did not answer in time; the change may still be made"
@@ -82,17 +82,6 @@ pub(crate) enum ProposeError {
          repeat CLUSTER FORGET"
     )]
     VoteNeeded,
-}
-
-impl ProposeError {
-    /// The typed form of a rejection. This enum is released, so it can hold only the text.
-    pub(crate) fn known(&self) -> Option<KnownError> {
-        if let Self::Rejected(text) = self { KnownError::parse(text) } else { None }
-    }
-
-    pub(crate) fn is(&self, rejected: Rejected) -> bool {
-        self.known() == Some(KnownError::Rejected(rejected))
-    }
 }
 
 /// Why a slot was not given away. `Display` is the error for the client, its code first.
@@ -381,6 +370,6 @@ async fn hand(peers: Arc<Peers>, to: PeerAddress, request: ProposeRequest) -> Re
 fn verdict(outcome: Outcome) -> Result<LogIndex, ProposeError> {
     match outcome {
         Outcome::Applied(index) => Ok(index),
-        Outcome::Rejected { error, .. } => Err(ProposeError::Rejected(error)),
+        Outcome::Rejected { error, .. } => Err(ProposeError::Rejected(Rejected::from_text(error))),
     }
 }

@@ -42,11 +42,15 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
         let changes = word_beforehand(&shared.views, &view).into_iter().chain([register]).collect();
         match shared.proposer.propose(changes).await {
             Ok(_) | Err(ProposeError::OtherGroup) => {}
-            Err(error) if error.is(Rejected::UnknownNode(node)) => begin_anew(&shared, group).await,
+            Err(ProposeError::Rejected(Rejected::UnknownNode(unknown))) if unknown == node => {
+                begin_anew(&shared, group).await
+            }
             // An earlier attempt was committed while the leader probed the former process for this one.
             Err(_) if shared.view().is_registered() => {}
             Err(error) => {
-                exit_if_duplicate(error.known());
+                if let ProposeError::Rejected(rejected) = &error {
+                    exit_if_duplicate(rejected);
+                }
                 tracing::warn!(%error, "Cannot register with the cluster yet; retrying");
                 sleep(shared.members.retry_delay(&mut backoff)).await;
             }

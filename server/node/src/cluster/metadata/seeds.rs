@@ -17,10 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nuthatch_cluster::KnownError;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{Layout, TopologyChange};
+use nuthatch_cluster::topology::{Layout, Rejected, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::rpc::ProbeResponse;
 use nuthatch_proto::slot::SLOT_COUNT;
@@ -154,7 +153,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                         }
                     }
                     Err(error) => {
-                        duplicates::exit_if_duplicate(KnownError::parse(&error.to_string()));
+                        duplicates::exit_if_duplicate(&Rejected::from_text(error.to_string()));
                         tracing::warn!(via = %target, error = %error.sentence(), "Cannot join the cluster");
                         let reason = format!("seed {target}: {}", error.sentence());
                         shared.membership.founding.set_error(Some(reason));
@@ -182,7 +181,7 @@ fn check_for_copy(view: &View, answers: &[(PeerAddress, ProbeResponse)], logged:
     let is_twin = |answer| view.is_alone() && duplicates::is_duplicate(answer, view.me, view.process);
     for (seed, answer) in answers.iter().filter(|(_, answer)| is_twin(answer)) {
         if answer.known_nodes > 1 {
-            duplicates::exit_if_duplicate(Some(duplicates::refusal(seed)));
+            duplicates::exit_if_duplicate(&duplicates::refusal(seed));
         } else if !std::mem::replace(logged, true) {
             tracing::warn!(%seed, "A seed has this node's ID, so metadata.redb was copied. Start one of the two without it");
         }

@@ -87,7 +87,7 @@ pub(crate) async fn commit(node: &Node, cluster: &MetadataHandle) -> Result<(), 
         outcomes = Vec::from_iter(edits.iter().map(|(db, edit)| replay(all, *db, edit)))
     };
     match replace(node, cluster, change).await {
-        Err(ProposeError::Rejected(reason)) => outcomes.fill(Err(reason)),
+        Err(ProposeError::Rejected(reason)) => outcomes.fill(Err(reason.to_string())),
         outcome => outcome?,
     }
     for ((db, edit), outcome) in edits.iter().zip(outcomes) {

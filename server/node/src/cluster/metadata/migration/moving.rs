@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::migration::MAX_MIGRATIONS;
 use nuthatch_cluster::topology::{
     AbortReason, Migration, MigrationId, MigrationState, Rejected, SlotRange, Topology, TopologyChange,
 };
@@ -98,10 +97,13 @@ impl Moves {
     /// Has slots begin to move. While there are too many migrations it waits.
     pub(crate) async fn begin_moves(&self, changes: Vec<TopologyChange>) -> Result<(), ProposeError> {
         let begun = Instant::now();
-        let full = Rejected::TooManyMigrations(MAX_MIGRATIONS);
         loop {
             match self.proposer.propose(changes.clone()).await {
-                Err(error) if error.is(full.clone()) && begun.elapsed() < ROOM_WITHIN => sleep(PAUSE).await,
+                Err(ProposeError::Rejected(Rejected::TooManyMigrations(_)))
+                    if begun.elapsed() < ROOM_WITHIN =>
+                {
+                    sleep(PAUSE).await
+                }
                 begun => return begun.map(|_| ()),
             }
         }
