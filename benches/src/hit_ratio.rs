@@ -12,9 +12,8 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io::{self, Read};
 
 use clap::{Args, ValueEnum};
-use nuthatch_engine::internal::execute;
 use nuthatch_engine::{
-    Among, Chart, Context, Counting, Evicted, Eviction, First, NoEffects, Rng, Stats, Tuning, Uses,
+    Among, Chart, Context, Counting, Evicted, Eviction, First, NoEffects, Rng, Stats, Uses,
 };
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::DataCommand;
@@ -80,10 +79,11 @@ pub fn run(options: Options) -> io::Result<()> {
         let room = (total * percent / 100).max(1);
         let mut row = if has_sizes { Vec::new() } else { vec![lru(&trace, room), s3_fifo(&trace, room)] };
         let eviction = |first| Eviction { among: Among::All, first, samples: options.samples };
-        for first in [First::LeastRecent, First::LeastFrequent, First::Any, First::Unpromising] {
-            row.push(ours(&trace, room, has_sizes, eviction(first), false));
+        for first in
+            [First::LeastRecent, First::LeastFrequent, First::Any, First::Unpromising, First::LeastDense]
+        {
+            row.push(ours(&trace, room, has_sizes, eviction(first)));
         }
-        row.push(ours(&trace, room, has_sizes, eviction(First::Unpromising), true));
         let row = row.iter().map(|&hits| format!(" {:.1} % |", hits as f64 * 100.0 / trace.len() as f64));
         println!("| {percent} % |{}{}", if has_sizes { " | |" } else { "" }, row.collect::<String>());
     }
@@ -112,17 +112,17 @@ fn pairs(text: &[u8]) -> impl Iterator<Item = (u64, u64)> {
 }
 
 /// How many requests our engine answers from its data.
-fn ours(trace: &[u64], room: usize, has_sizes: bool, eviction: Eviction, is_adaptive: bool) -> u64 {
+fn ours(trace: &[u64], room: usize, has_sizes: bool, eviction: Eviction) -> u64 {
     let engine = local::engine();
     let uses = match eviction.first {
         First::LeastFrequent => Uses::Count(Counting { log_factor: 10, decay_minutes: 1 }),
         First::Unpromising => Uses::Queue,
+        First::LeastDense => Uses::Density,
         First::LeastRecent | First::Soonest | First::Any => Uses::Time,
     };
     engine.set_accounting(has_sizes);
     engine.count_memory(usize::MAX);
-    engine.set_adaptive(0, is_adaptive);
-    engine.tune(Tuning { uses, ..Tuning::default() });
+    engine.track_uses(0, uses);
     let (mut stats, mut rng, mut chart) = (Stats::default(), Rng::new(1), Chart::default());
     let (mut replies, mut len) = (Vec::new(), 0);
     for (number, key) in trace.iter().enumerate() {
@@ -136,7 +136,7 @@ fn ours(trace: &[u64], room: usize, has_sizes: bool, eviction: Eviction, is_adap
             replies.clear();
             let mut reply = ReplyWriter::new(&mut replies, Protocol::Resp2);
             // All gates are open, so nothing is refused.
-            let _ = execute(&engine, cx, 0, command, args.as_args(), slot, &mut reply);
+            let _ = engine.execute(cx, 0, command, args.as_args(), slot, &mut reply);
         };
         run(&mut cx, DataCommand::Get, &["GET", &key]);
         if cx.stats.keyspace_hits == hits && size <= room {
@@ -213,7 +213,10 @@ mod tests {
         let trace = [1, 2, 1, 2, 3, 4, 1];
         assert_eq!((lru(&trace, 4), s3_fifo(&trace, 4)), (3, 3));
         assert_eq!((lru(&trace, 2), s3_fifo(&trace, 2)), (2, 2));
-        let eviction = Eviction { among: Among::All, first: First::Unpromising, samples: 5 };
-        assert_eq!([false, true].map(|is_adaptive| ours(&trace, 4, false, eviction, is_adaptive)), [3, 3]);
+        let eviction = |first| Eviction { among: Among::All, first, samples: 5 };
+        assert_eq!(
+            [First::Unpromising, First::LeastDense].map(|first| ours(&trace, 4, false, eviction(first))),
+            [3, 3]
+        );
     }
 }

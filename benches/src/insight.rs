@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nuthatch_engine::internal::insight::CAUSES;
+use nuthatch_engine::insight::CAUSES;
 use nuthatch_harness::{Connection, wait_for};
 use nuthatch_proto::resp::encode_request;
 use nuthatch_proto::splitmix;

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use nuthatch_engine::internal::execute;
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{DataCommand, Handler, lookup};
@@ -80,12 +79,12 @@ impl Thread {
     #[inline]
     pub fn run(&mut self, engine: &Engine, requests: &Requests, batch: Range<usize>) -> usize {
         self.replies.clear();
-        let mut cx = Context::with_sink(Timestamp(1_000), &NoEffects, &mut self.stats, &mut self.rng);
+        let mut cx = Context::new(Timestamp(1_000), &NoEffects, &mut self.stats, &mut self.rng);
         for request in &requests.list[batch] {
             let mut reply = ReplyWriter::new(&mut self.replies, Protocol::Resp2);
             let args = Args::new(&requests.buffer, &requests.spans[request.spans.clone()]);
             // All gates are open, so nothing is refused.
-            let _ = execute(engine, &mut cx, 0, request.command, args, request.slot, &mut reply);
+            let _ = engine.execute(&mut cx, 0, request.command, args, request.slot, &mut reply);
         }
         self.replies.len()
     }

@@ -2,7 +2,6 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_engine::internal::execute;
 use nuthatch_engine::{Context, Engine, EngineOptions, ModuleTuning, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::ids::Timestamp;
@@ -29,7 +28,8 @@ fuzz_target!(|data: &[u8]| {
         let Handler::Data(command) = lookup(args.as_args().at(0)).expect("a command").handler else {
             panic!("not a command on keys")
         };
-        execute(&engine, &mut cx, 0, command, args.as_args(), Slot::of_key(b"k"), &mut reply)
+        engine
+            .execute(&mut cx, 0, command, args.as_args(), Slot::of_key(b"k"), &mut reply)
             .expect("gates are open");
         out
     };

@@ -3,9 +3,8 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_engine::internal::Effect;
-use nuthatch_engine::internal::record::{Change, Group, Record, append};
-use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, SlotCopy, Stats};
+use nuthatch_engine::record::{Change, Group, Record, append};
+use nuthatch_engine::{Context, Effect, Engine, EngineOptions, NoEffects, Rng, SlotCopy, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -17,7 +16,7 @@ fuzz_target!(|data: &[u8]| {
     let engine = Engine::new(EngineOptions { databases: 2, in_cluster: false, hash_seed: 1 });
     engine.set_passive(true);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
-    let mut cx = Context::with_sink(Timestamp(1_000), &NoEffects, &mut stats, &mut rng);
+    let mut cx = Context::new(Timestamp(1_000), &NoEffects, &mut stats, &mut rng);
     if is_harmless(data) {
         let _ = engine.apply(&mut cx, data);
     }

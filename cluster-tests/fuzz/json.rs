@@ -3,8 +3,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use nuthatch_engine::internal::{JsonDialect, execute};
-use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, Engine, EngineOptions, JsonDialect, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{Handler, lookup};
@@ -26,7 +25,7 @@ fn run(engine: &Engine, cx: &mut Context<'_>, name: &str, rest: &[&[u8]]) -> Vec
     let Handler::Data(command) = lookup(args.as_args().at(0)).expect("a command").handler else {
         panic!("not a command on keys")
     };
-    execute(engine, cx, 0, command, args.as_args(), Slot::of_key(b"k"), &mut reply).expect("gates are open");
+    engine.execute(cx, 0, command, args.as_args(), Slot::of_key(b"k"), &mut reply).expect("gates are open");
     out
 }
 

@@ -1,6 +1,5 @@
 //! Runs the Memcached codec against the engine, for the targets of both protocols.
 
-use nuthatch_engine::internal::execute;
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
 use nuthatch_proto::ids::Timestamp;
@@ -74,7 +73,7 @@ fn run(engine: &Engine, mut resp: Vec<u8>) -> Vec<u8> {
             Handler::Data(command) => {
                 let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
                 let slot = Slot::of_key(args.at(1));
-                execute(engine, &mut cx, 0, command, args, slot, &mut reply).expect("gates are open");
+                engine.execute(&mut cx, 0, command, args, slot, &mut reply).expect("gates are open");
             }
             _ => out.extend_from_slice(b"+OK\r\n"),
         }

@@ -5,7 +5,7 @@
 #![cfg_attr(fuzzing, no_main)]
 
 use nuthatch_cluster::forwarding::receipts::{Findings, Floor, Receipt, Stamp};
-use nuthatch_engine::internal::record::Group;
+use nuthatch_engine::record::Group;
 use nuthatch_fuzz::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
@@ -47,8 +47,8 @@ fn check_replies(findings: &Findings) {
 #[cfg(test)]
 mod tests {
     use nuthatch_cluster::forwarding::receipts::ShardEpoch;
-    use nuthatch_engine::internal::Effect;
-    use nuthatch_engine::internal::record::append;
+    use nuthatch_engine::Effect;
+    use nuthatch_engine::record::append;
     use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};
     use nuthatch_proto::slot::Slot;
 

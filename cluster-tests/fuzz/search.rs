@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_engine::internal::{Documents, execute};
-use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, Documents, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::DataCommand;
@@ -35,7 +34,8 @@ fn with_keys(work: impl FnOnce(&Engine, &Documents<'_>)) {
             for args in KEYS.map(|line| OwnedArgs::from_iter(line.split(' '))) {
                 let (args, mut out) = (args.as_args(), Vec::new());
                 let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
-                execute(engine, &mut cx, 0, DataCommand::HSet, args, Slot::of_key(args.at(1)), reply)
+                engine
+                    .execute(&mut cx, 0, DataCommand::HSet, args, Slot::of_key(args.at(1)), reply)
                     .expect("it runs");
             }
         }

@@ -38,9 +38,6 @@ const CLUSTER: [Ban; 2] = [
     ("HashSet", "use BTreeSet: its order is the same everywhere"),
 ];
 
-/// Not in the engine besides: the server's sink is not in that field, and would miss the call.
-const ENGINE: [Ban; 1] = [("cx.effects", "use `cx.sink()`")];
-
 /// Not in the replication log: the disk subscribes to it.
 const EFFECT_LOG: [Ban; 2] =
     [("disk", "tell the log's `Subscriber`"), ("nuthatch_storage", "tell the log's `Subscriber`")];
@@ -142,9 +139,6 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
         }
         if source.path.starts_with("server/cluster/src/") {
             search(source, &CLUSTER, false, &mut findings);
-        }
-        if source.path.starts_with("server/engine/src/") {
-            search(source, &ENGINE, false, &mut findings);
         }
         if source.path.starts_with("server/node/src/effects/log") {
             search(source, &EFFECT_LOG, true, &mut findings);

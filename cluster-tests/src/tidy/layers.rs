@@ -12,13 +12,8 @@ const NODE: &str = "server/node/src/";
 const DISPATCH: &str = "server/node/src/dispatch/";
 const ENGINE: &str = "server/engine/src/";
 
-const ENGINE_LAYERS: &[&str] = &[
-    "base", "value", "store", "format", "engine", "command", "execute", "upkeep", "transfer", "internal",
-    "compat",
-];
-
-/// These define a released struct with a public field of a frozen type, so they may name `compat`.
-const RELEASED_FIELDS: [&[&str]; 2] = [&["store", "context"], &["store", "tuning"]];
+const ENGINE_LAYERS: &[&str] =
+    &["base", "value", "store", "format", "engine", "command", "execute", "upkeep", "transfer"];
 
 /// In the groups of `dispatch.rs`.
 #[rustfmt::skip]
@@ -135,9 +130,6 @@ fn calls(root: &str, layers: &[&str], owner: &str, sources: &[Source]) -> Vec<Fi
 }
 
 fn violation(root: &str, module: &[&str], path: &[&str]) -> Option<String> {
-    if root == ENGINE && path.starts_with(&["compat"]) && RELEASED_FIELDS.contains(&module) {
-        return None;
-    }
     LAYERS.iter().filter(|(of, ..)| *of == root).find_map(|(_, parent, order)| {
         let (from, to) = (module.strip_prefix(*parent)?.first()?, path.strip_prefix(*parent)?.first()?);
         let rank = |name| order.iter().position(|layer| layer == name);
@@ -223,7 +215,6 @@ mod tests {
         for (text, expected) in [
             ("use crate::execute::settle;", 1),
             ("use crate::Engine;", 1),
-            ("use crate::compat::effects::Effect;", 1),
             ("fn f() { slots.engine().run(); engine.run(); }", 2),
             ("\nimpl Engine { fn f(&self) { self.run() }\n}", 1),
             ("use crate::store::slot;\nimpl Pop { fn f(&self) { self.run() }\n}", 0),

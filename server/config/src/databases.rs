@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nuthatch_engine::internal::{self, Uses};
-use nuthatch_engine::{Engine, Eviction};
+use nuthatch_engine::{Engine, Eviction, Uses};
 
 use crate::error::ConfigError;
 use crate::kind::Kind;
@@ -35,8 +34,6 @@ pub struct DatabaseRules {
     /// Whether an option names it.
     pub is_named: bool,
     uses: Uses,
-    /// `eviction` in the type that can name every policy.
-    pub(crate) current_eviction: Option<internal::Eviction>,
 }
 
 /// The rules of all databases.
@@ -173,15 +170,13 @@ impl Values {
     }
 
     fn with_policy(&self, policy: &str) -> DatabaseRules {
-        let current_eviction = self.eviction(policy);
         DatabaseRules {
             limit: 0,
             reserved: 0,
             policy: policy.to_owned(),
-            eviction: current_eviction.map(internal::Eviction::released),
+            eviction: self.eviction(policy),
             is_named: false,
             uses: self.uses(policy),
-            current_eviction,
         }
     }
 }
@@ -201,11 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn only_released_callers_see_the_adaptive_policy_as_s3_fifo() {
+    fn the_adaptive_policy_ranks_by_density() {
         let rules = Values::default().with_policy("allkeys-adaptive");
         assert_eq!(rules.uses, Uses::Density);
-        assert_eq!(rules.current_eviction.unwrap().first, internal::First::LeastDense);
-        assert_eq!(rules.eviction.unwrap().first, nuthatch_engine::First::Unpromising);
+        assert_eq!(rules.eviction.unwrap().first, nuthatch_engine::First::LeastDense);
     }
 
     proptest! {

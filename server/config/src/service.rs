@@ -91,7 +91,7 @@ impl Values {
             modules: self.modules(),
             search_timeout: Duration::from_millis(self.number("search-timeout")),
             search_max_bytes: self.number("search-max-result-size"),
-            evicts: self.memory_rules().is_ok_and(|rules| rules.policies().next().is_some()),
+            evicts: self.memory_rules().is_ok_and(|rules| rules.evictions().next().is_some()),
             idempotency_window: (self.number("stream-idmp-duration"), self.number("stream-idmp-maxsize")),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::endpoint::EndpointType;
 use nuthatch_cluster::replication::durability::Policy;
-use nuthatch_engine::{Eviction, Tuning};
+use nuthatch_engine::Tuning;
 
 use nuthatch_engine::Classes;
 
@@ -258,8 +258,6 @@ pub struct Settings {
     pub maxmemory: u64,
     /// `maxmemory-policy`, as INFO has it.
     pub maxmemory_policy: String,
-    /// How keys are chosen that make room; none if none do.
-    pub eviction: Option<Eviction>,
     /// How many replicas there must be for writes to be taken (`min-replicas-to-write`).
     pub min_replicas: u32,
     /// Whether the state of the server may forbid a command: one of the limits above is set.

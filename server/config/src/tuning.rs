@@ -4,9 +4,8 @@
 //! new figures from the next command on ([`nuthatch_engine::Engine::tune`]); it is told at the start and after every
 //! CONFIG SET.
 
-use nuthatch_engine::internal::{Eviction, First, Uses};
 use nuthatch_engine::value::Limits;
-use nuthatch_engine::{Among, Counting, EncodingNames, Tuning};
+use nuthatch_engine::{Among, Counting, EncodingNames, Eviction, First, Tuning, Uses};
 
 use crate::values::Values;
 
@@ -33,7 +32,6 @@ impl Values {
             },
             string_max: self.count("proto-max-bulk-len"),
             hll_sparse_max: self.count("hll-sparse-max-bytes"),
-            uses: uses.released(),
             shared_integers: !stamps_matter && self.text("compatibility-version") != "7.4",
             encoding_names: match self.text("compatibility-version") {
                 "7.0" => EncodingNames::Redis70,
@@ -106,13 +104,13 @@ mod tests {
         }
         let limits = Limits { hash_entries: 3, list_size: -1, sorted_set_value: 5, ..Limits::default() };
         let uses = Uses::Count(Counting { log_factor: 0, decay_minutes: 1 });
+        assert_eq!(values.uses("allkeys-lfu"), uses);
         let encoding_names = EncodingNames::Redis70;
         let named_databases = Tuning::default().named_databases;
         let expected = Tuning {
             limits,
             string_max: 2 << 20,
             hll_sparse_max: 1024,
-            uses: uses.released(),
             shared_integers: false,
             encoding_names,
             named_databases,

@@ -178,7 +178,6 @@ impl Values {
             notice_classes: classes::parse(self.text("notify-keyspace-events")).unwrap_or_default(),
             maxmemory,
             maxmemory_policy: self.text("maxmemory-policy").to_owned(),
-            eviction: self.eviction(self.text("maxmemory-policy")).map(|eviction| eviction.released()),
             min_replicas,
             is_guarded: min_replicas > 0 || maxmemory > 0 || !memory_rules.databases.is_empty(),
             disable_thp: self.yes("disable-thp"),

@@ -24,6 +24,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::json_dialect::JsonDialect;
 use crate::base::work;
 use crate::engine::indexes::Catalog;
 use crate::engine::locked::Guard;
@@ -41,7 +42,7 @@ use crate::store::shared::KeyHash;
 use crate::store::slot::{Gate, Hashed, Place, SlotData, SlotRef};
 use crate::store::table::Table;
 use crate::store::trace::{Action, KeyId};
-use crate::store::tuning::Tuning;
+use crate::store::tuning::{Tuning, Uses};
 use crate::store::weights::LatestCounts;
 
 /// How an engine is made.
@@ -152,6 +153,26 @@ impl Engine {
         self.hash.tuned.set(tuning);
     }
 
+    /// Sets what is remembered of the use of a database's keys. All databases share one [`crate::Counting`].
+    pub fn track_uses(&self, db: usize, uses: Uses) {
+        self.hash().set_uses(db, uses);
+    }
+
+    /// What is remembered of the use of a database's keys.
+    pub fn uses(&self, db: usize) -> Uses {
+        self.hash().uses(db)
+    }
+
+    /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.
+    pub fn source_dialect(&self) -> JsonDialect {
+        self.hash().tuned.modules.source_dialect()
+    }
+
+    /// See [`Self::source_dialect`].
+    pub fn set_source_dialect(&self, dialect: JsonDialect) {
+        self.hash().tuned.modules.set_source_dialect(dialect);
+    }
+
     /// Sets for how long streams without XCFGSET remember idempotent messages, and how many of each producer.
     pub fn set_idempotency_window(&self, (seconds, messages): (u32, u32)) {
         self.hash.tuned.set_window(seconds, messages);
@@ -207,7 +228,7 @@ impl Engine {
     /// What was told is whole, unless it is a part of a transaction.
     pub(crate) fn end_unit(&self, cx: &Context<'_>) {
         if self.is_followed() && cx.held_back.is_none() {
-            cx.sink().end();
+            cx.sink.end();
         }
     }
 
@@ -382,7 +403,7 @@ impl Engine {
     pub(crate) fn flush(&self, cx: &mut Context<'_>, databases: Range<usize>) {
         let _step = work::Step::begin("a flush");
         // A flush runs alone, so its effects can be kept together without holding every lock.
-        cx.sink().join();
+        cx.sink.join();
         let mut tables = Vec::new();
         for db in self.used_databases().filter(|db| databases.contains(db)) {
             let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
@@ -393,7 +414,7 @@ impl Engine {
         let action = if databases.len() == 1 { Action::Flush } else { Action::FlushAll };
         self.hash.trace.push(KeyId::new(0, databases.start), cx.now, action, None, &[]);
         self.hash.reclaim.tables(tables);
-        cx.sink().part();
+        cx.sink.part();
         self.tell_observer(|observer| observer.all_changed());
         for slot in self.occupied(0, 0).take_while(|_| databases.contains(&0)) {
             let data = self.slot(Place { db: 0, slot }).lock();

@@ -27,55 +27,6 @@ use crate::store::mark::{Cause, Conflict};
 use crate::store::slot::{Gate, Place, SlotRef};
 use crate::store::touched::TouchedKey;
 
-/// Runs a command on keys. `slot` is that of its first key; the caller has checked the number of arguments against
-/// the table, and `db` against [`Engine::databases`].
-pub fn execute(
-    engine: &Engine,
-    cx: &mut Context<'_>,
-    db: usize,
-    command: DataCommand,
-    args: Args<'_>,
-    slot: Slot,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refused> {
-    let first = Place { db, slot };
-    let mut slots = match command::places(command, args, first, engine) {
-        None if db > 0 && engine.read_absent(cx, &[first], command, args, reply) => return Ok(()),
-        Some(places)
-            if db > 0
-                && engine.databases.existing(db).is_none()
-                && engine.read_absent(cx, &places, command, args, reply) =>
-        {
-            return Ok(());
-        }
-        None => {
-            let Some(guard) = engine.slot(first).lock_or(cx.on_busy) else {
-                return Err(cx.refuse(Conflict(Cause::Slot(first))));
-            };
-            if guard.gate == Gate::Shut {
-                return Err(Refused { slot });
-            }
-            if guard.is_attended() || guard.mark.excludes(cx.holder) || engine.is_followed() {
-                drop(guard);
-                return engine.execute_attended(cx, db, command, args, &[first], reply);
-            }
-            LockedSlots::one(engine, db, slot, guard)
-        }
-        Some(places) => {
-            let slots = engine.lock_available(cx, &places, |on_busy| engine.lock(db, &places, on_busy))?;
-            if slots.is_attended() || engine.is_followed() {
-                drop(slots);
-                return engine.execute_attended(cx, db, command, args, &places, reply);
-            }
-            slots.note_reads(cx);
-            slots
-        }
-    };
-    together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
-    slots.note_reads(cx);
-    Ok(())
-}
-
 impl Engine {
     /// Answers a read of slots that do not exist, without allocating them. Returns whether it has.
     #[inline(never)]
@@ -131,54 +82,96 @@ impl Engine {
         slots.note_reads(cx);
         Ok(())
     }
-}
 
-/// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
-/// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
-pub fn wants_moment(report: &Report<'_>, db: usize, command: KeyspaceCommand) -> bool {
-    propagation::changes(command) && report.engine.is_followed()
-        || keyspace::is_momentary(report, db, command)
-}
+    /// Runs a command on keys. `slot` is that of its first key; the caller has checked the number of arguments against
+    /// the table, and `db` against [`Engine::databases`].
+    pub fn execute(
+        &self,
+        cx: &mut Context<'_>,
+        db: usize,
+        command: DataCommand,
+        args: Args<'_>,
+        slot: Slot,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), Refused> {
+        let first = Place { db, slot };
+        let mut slots = match command::places(command, args, first, self) {
+            None if db > 0 && self.read_absent(cx, &[first], command, args, reply) => return Ok(()),
+            Some(places)
+                if db > 0
+                    && self.databases.existing(db).is_none()
+                    && self.read_absent(cx, &places, command, args, reply) =>
+            {
+                return Ok(());
+            }
+            None => {
+                let Some(guard) = self.slot(first).lock_or(cx.on_busy) else {
+                    return Err(cx.refuse(Conflict(Cause::Slot(first))));
+                };
+                if guard.gate == Gate::Shut {
+                    return Err(Refused { slot });
+                }
+                if guard.is_attended() || guard.mark.excludes(cx.holder) || self.is_followed() {
+                    drop(guard);
+                    return self.execute_attended(cx, db, command, args, &[first], reply);
+                }
+                LockedSlots::one(self, db, slot, guard)
+            }
+            Some(places) => {
+                let slots = self.lock_available(cx, &places, |on_busy| self.lock(db, &places, on_busy))?;
+                if slots.is_attended() || self.is_followed() {
+                    drop(slots);
+                    return self.execute_attended(cx, db, command, args, &places, reply);
+                }
+                slots.note_reads(cx);
+                slots
+            }
+        };
+        together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
+        slots.note_reads(cx);
+        Ok(())
+    }
 
-/// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
-/// [wants a moment](wants_moment) is to be run while no other thread has a turn. If the context has a conflict
-/// afterwards, the reply lacks a busy slot.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the node runs the search commands")]
-pub fn execute_keyspace(
-    engine: &Engine,
-    cx: &mut Context<'_>,
-    db: usize,
-    command: KeyspaceCommand,
-    args: Args<'_>,
-    reply: &mut ReplyWriter<'_>,
-) {
-    let start = reply.mark();
-    let heard = propagation::changes(command) && engine.is_followed();
-    if heard {
-        cx.sink().begin(db, Running::Keyspace(command, args));
-    }
-    cx.note_read(None);
-    let report = &engine.report(cx.on_busy);
-    let ran = match command {
-        KeyspaceCommand::DbSize => keyspace::dbsize(report, db, reply),
-        KeyspaceCommand::FlushAll => keyspace::flushall(engine, cx, args, reply),
-        KeyspaceCommand::FlushDb => keyspace::flushdb(engine, cx, db, args, reply),
-        KeyspaceCommand::Keys => keyspace::keys(engine, cx, db, args, reply),
-        KeyspaceCommand::RandomKey => keyspace::randomkey(report, cx, db, reply),
-        KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(report, cx, db, args, reply),
-        KeyspaceCommand::Scan => keyspace::scan(report, cx, db, args, reply),
-        KeyspaceCommand::SwapDb => swap::swapdb(engine, cx, args, reply),
-        _ => Err(CommandError::Other("ERR Search indexes are not imported. Create them with FT.CREATE")),
-    };
-    cx.conflict = report.check().err();
-    cx.note_read(None);
-    if heard {
-        cx.sink().done(ran.is_ok());
-        engine.end_unit(cx);
-    }
-    if let Err(error) = ran {
-        reply.rewind(start);
-        reply.error(&error.to_string());
+    /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
+    /// [wants a moment](Report::wants_moment) is to be run while no other thread has a turn. If the context has a conflict
+    /// afterwards, the reply lacks a busy slot.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the node runs the search commands")]
+    pub fn execute_keyspace(
+        &self,
+        cx: &mut Context<'_>,
+        db: usize,
+        command: KeyspaceCommand,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let start = reply.mark();
+        let heard = propagation::changes(command) && self.is_followed();
+        if heard {
+            cx.sink.begin(db, Running::Keyspace(command, args));
+        }
+        cx.note_read(None);
+        let report = &self.report(cx.on_busy);
+        let ran = match command {
+            KeyspaceCommand::DbSize => keyspace::dbsize(report, db, reply),
+            KeyspaceCommand::FlushAll => keyspace::flushall(self, cx, args, reply),
+            KeyspaceCommand::FlushDb => keyspace::flushdb(self, cx, db, args, reply),
+            KeyspaceCommand::Keys => keyspace::keys(self, cx, db, args, reply),
+            KeyspaceCommand::RandomKey => keyspace::randomkey(report, cx, db, reply),
+            KeyspaceCommand::ClusterScan => cluster_scan::cluster_scan(report, cx, db, args, reply),
+            KeyspaceCommand::Scan => keyspace::scan(report, cx, db, args, reply),
+            KeyspaceCommand::SwapDb => swap::swapdb(self, cx, args, reply),
+            _ => Err(CommandError::Other("ERR Search indexes are not imported. Create them with FT.CREATE")),
+        };
+        cx.conflict = report.check().err();
+        cx.note_read(None);
+        if heard {
+            cx.sink.done(ran.is_ok());
+            self.end_unit(cx);
+        }
+        if let Err(error) = ran {
+            reply.rewind(start);
+            reply.error(&error.to_string());
+        }
     }
 }
 
@@ -192,12 +185,12 @@ fn together<'c>(
 ) {
     let single = command::tells_once(command) && cx.on_reply.is_none();
     if !single {
-        cx.sink().join();
+        cx.sink.join();
     }
     work(cx, reply);
     if !single {
         cx.on_reply.inspect(|observer| observer(reply));
-        cx.sink().part();
+        cx.sink.part();
     }
 }
 
@@ -231,9 +224,9 @@ pub(crate) fn answer_followed(
     if let Err(error) = preserve(slots, cx, command, args) {
         return reply.error(&error.to_string());
     }
-    cx.sink().begin(slots.db(), Running::Data(command, args));
+    cx.sink.begin(slots.db(), Running::Data(command, args));
     answer(command, cx, slots, args, reply);
-    cx.sink().done(true);
+    cx.sink.done(true);
 }
 
 /// Copies what a running snapshot still needs. Fails if the command should wait for the memory of those copies.
@@ -263,4 +256,13 @@ pub(crate) fn settle(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>) {
         }
     }
     cx.touched.set_noting(false);
+}
+
+impl Report<'_> {
+    /// Whether a command on a whole database is to see or change all of it at one moment: one that empties it, one that a
+    /// follower must see at its place among the others, and one that counts or lists so few keys that nobody waits long.
+    pub fn wants_moment(&self, db: usize, command: KeyspaceCommand) -> bool {
+        propagation::changes(command) && self.engine.is_followed()
+            || keyspace::is_momentary(self, db, command)
+    }
 }

@@ -5,70 +5,70 @@
 //! [`Engine`] and call it at the same time; a command locks the hash slots of its keys, runs, and unlocks them.
 //!
 //! The way in is [`Engine::execute`]. The modules are layers, and each uses only those before it: `base`, [`value`], `store`,
-//! `format`, `engine`, `command`, `execute`, `upkeep`, `transfer`. On top, `internal` exports the current types to Nuthatch's own
-//! crates, and `compat` converts them to the released ones.
+//! `format`, `engine`, `command`, `execute`, `upkeep`, `transfer`.
 
 mod base;
 mod command;
-mod compat;
 mod engine;
 mod execute;
 mod format;
-#[doc(hidden)]
-pub mod internal;
 mod store;
 mod transfer;
 mod upkeep;
 pub mod value;
 
-/// What a write changed: the unit of replication and of slot migration.
-pub mod effect {
-    pub use crate::base::End;
-    pub use crate::compat::effects::Effect;
-    pub use crate::compat::effects::sink::{EffectSink, Running};
-    pub use crate::store::effect::{Indexes, NoEffects};
-
-    /// Effects as bytes. A record holds its length, a database, a slot and one effect. [`Engine::apply`](crate::Engine::apply)
-    /// applies records to a copy.
-    pub mod record {
-        pub use crate::compat::effects::record::{Change, Record, append};
-        pub use crate::format::record::{
-            Group, LIBRARY_SLOT, Malformed, RECORD_MAX, TooLong, VERSION, append_library, shift_times,
-        };
-    }
+/// The simulation of other cache sizes.
+pub mod insight {
+    pub use crate::store::trace::{KeyId, NAME_HEAD};
+    pub use crate::upkeep::insight::{
+        CAUSES, Counts, FACTORS, Logged, MISSES_MIN, Memory, NameLog, Period, REAL_SIZE, ScannedKey,
+        Simulation,
+    };
 }
 
-pub use base::charge::snapshot_bytes;
+pub use base::charge::{codec_bytes, snapshot_bytes};
 pub use base::error::CommandError;
+pub use base::json_dialect::JsonDialect;
 pub use base::notice::{self, Classes, NoNotices, NoticeSink};
+pub use base::padded::Padded;
 pub use base::prefetch::value as prefetch_value;
 pub use base::rng::Rng;
 pub use base::time_shift::TimeShift;
+pub use base::{End, switch_point};
 pub use command::hyperloglog_self_test;
-pub use compat::effects::unit::Unit;
-pub use compat::eviction::{Eviction, First, Uses};
-pub use effect::{Effect, EffectSink, NoEffects, Running};
+pub use command::keyspace::KeysProgress;
+pub use engine::documents::Documents;
+pub use engine::indexes::{SkippedIndexes, check_paths};
 pub use engine::observer::Observer;
-pub use engine::snapshot::SnapshotSink;
+pub use engine::report::Report;
+pub use engine::snapshot::{PartSink, SnapshotBacklog, SnapshotSink, Unsaved};
 pub use engine::standstill::{Seat, Turn};
 pub use engine::{DatabaseStats, Engine, EngineOptions, Lazyfree, Refused, Removed};
 pub use execute::ahead::{Awaited, NewScore, Sought, Trail};
+pub use execute::propagation::{Unit, write_saved_key};
 pub use execute::reservation::Reservation;
 pub use execute::transaction::{Places, Transaction};
 pub use execute::waiting::Wait;
 pub use execute::watch::{TouchFlag, Watching};
-pub use format::libraries;
-pub use format::rdb::file::{LoadError, Outline, RdbKey, RdbReader, RdbWriter};
+pub use format::foreign_search::ForeignSearch;
+pub use format::rdb::checksum::Crc64;
+pub use format::rdb::file::{
+    INDEXES_FIELD, LoadError, Outline, RDB_MAGIC_LEN, RdbKey, RdbReader, RdbWriter, later_rdb_version,
+};
+pub use format::{libraries, record};
+pub use store::codec::force_compression;
 pub use store::context::{Context, Stats};
-pub use store::mark::Conflict;
+pub use store::effect::{Effect, EffectSink, Indexes, NoEffects, Running};
+pub use store::mark::{Conflict, OnBusy};
 pub use store::module_tuning::ModuleTuning;
 pub use store::reclaim::Debt;
 pub use store::slot::Gate;
 pub use store::text::{SharedRequest, orphaned_bytes};
 pub use store::touched::HeldBack;
-pub use store::tuning::{Counting, EncodingNames, Tuning};
+pub use store::tuning::{Counting, EncodingNames, Tuning, Uses};
 pub use store::waiter::{Mailbox, Outcome, Waiter};
 pub use transfer::aof;
+pub use transfer::apply::partition::{Partition, Partitions};
 pub use transfer::apply::{Divergence, Prepared, Unapplied};
 pub use transfer::audit::{Audit, Excerpt, Sum};
 pub use transfer::digest::{Digest, SlotDigest};
@@ -78,8 +78,11 @@ pub use transfer::parcel::Parcel;
 pub use transfer::piece::BadPiece;
 pub use transfer::walk::{Progress, Walk};
 pub use upkeep::accounting::DatabaseUsage;
+pub use upkeep::compaction::Compaction;
+pub use upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
 pub use upkeep::defrag::{Defrag, DefragCounts, DefragStep};
-pub use upkeep::eviction::{Among, Chart, Evicted};
+pub use upkeep::eviction::{Among, Chart, Evicted, Eviction, First, KeysInUse};
+pub use upkeep::expiry::Expired;
 
 #[cfg(test)]
 mod testing;

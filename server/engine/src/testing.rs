@@ -13,8 +13,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
-use crate::internal::{Effect, EffectSink, execute, execute_keyspace};
-use crate::{Classes, Context, Engine, EngineOptions, NoticeSink, Rng, Stats};
+use crate::{Classes, Context, Effect, EffectSink, Engine, EngineOptions, NoticeSink, Rng, Stats};
 
 /// An engine under test.
 pub(crate) struct Bench {
@@ -167,7 +166,7 @@ impl Bench {
         let args = owned.as_args();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, self.protocol);
-        let mut cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
+        let mut cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
             .with_notices(&self.notices, self.classes);
         cx.keep_expired = self.keep_expired;
         cx.for_script = self.for_script;
@@ -177,12 +176,11 @@ impl Bench {
         let spec = spec(args);
         match spec.handler {
             Handler::Keyspace(command) => {
-                execute_keyspace(&self.engine, &mut cx, self.db, command, args, &mut reply);
+                self.engine.execute_keyspace(&mut cx, self.db, command, args, &mut reply);
             }
             Handler::Data(command) => {
                 let slot = first_slot(spec, args);
-                if let Err(refused) = execute(&self.engine, &mut cx, self.db, command, args, slot, &mut reply)
-                {
+                if let Err(refused) = self.engine.execute(&mut cx, self.db, command, args, slot, &mut reply) {
                     return format!("-{refused}\r\n").into_bytes();
                 }
             }
@@ -195,14 +193,14 @@ impl Bench {
 
     /// The engine, and surroundings for what is not a command.
     pub(crate) fn parts(&mut self) -> (&Engine, Context<'_>) {
-        let cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
+        let cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
             .with_notices(&self.notices, self.classes);
         (&self.engine, cx)
     }
 
     /// Removes the keys of a slot; how many there were.
     pub(crate) fn flush_slot(&mut self, slot: Slot) -> usize {
-        let mut cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng);
+        let mut cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng);
         self.engine.flush_slot(&mut cx, self.db, slot).map_or(0, |removed| removed.keys())
     }
 
@@ -232,7 +230,7 @@ impl Bench {
 
     /// Removes what is due now; how many keys that were.
     pub(crate) fn expire(&mut self, budget: usize) -> usize {
-        let mut cx = Context::with_sink(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
+        let mut cx = Context::new(Timestamp(self.now), &self.effects, &mut self.stats, &mut self.rng)
             .with_notices(&self.notices, self.classes);
         self.engine.expire_due(&mut cx, budget)
     }

@@ -36,7 +36,7 @@ mod slowlog;
 pub(crate) mod tracking;
 pub(crate) mod wait;
 
-use nuthatch_engine::internal::{OnBusy, Report};
+use nuthatch_engine::{OnBusy, Report};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};

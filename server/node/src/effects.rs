@@ -12,8 +12,7 @@ pub(crate) mod tap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::{Effect, EffectSink};
+use nuthatch_engine::{Effect, EffectSink, Engine};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use tokio::sync::watch;

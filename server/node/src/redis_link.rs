@@ -29,10 +29,8 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::JsonDialect;
 use nuthatch_engine::libraries::{Edit, Policy};
-use nuthatch_engine::{LoadError, Wanted};
+use nuthatch_engine::{Engine, JsonDialect, LoadError, Wanted};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use tokio::runtime::{Builder, Runtime};

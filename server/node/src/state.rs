@@ -27,9 +27,8 @@ use std::time::Instant;
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Config;
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::First;
 use nuthatch_engine::libraries::Libraries;
+use nuthatch_engine::{Engine, First};
 use nuthatch_lua::Scripts;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -300,7 +299,7 @@ impl Node {
                 First::LeastRecent | First::LeastFrequent | First::Unpromising | First::LeastDense
             )
         };
-        let is_wanted = self.config.memory_rules().policies().any(|eviction| has_history(eviction.first))
+        let is_wanted = self.config.memory_rules().evictions().any(|eviction| has_history(eviction.first))
             && self.cluster.as_ref().is_none_or(|cluster| cluster.topology().version() >= ClusterVersion::V4);
         self.engine.set_history_time(is_wanted.then(|| self.time()));
     }

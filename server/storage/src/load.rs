@@ -12,8 +12,7 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use nuthatch_engine::internal::INDEXES_FIELD;
-use nuthatch_engine::{Context, Engine, LoadError, Loaded, NoEffects, RdbReader, Rng, Stats};
+use nuthatch_engine::{Context, Engine, INDEXES_FIELD, LoadError, Loaded, NoEffects, RdbReader, Rng, Stats};
 use nuthatch_proto::ids::Timestamp;
 
 use self::rounds::Task;
@@ -266,7 +265,7 @@ impl Loader<'_> {
     }
 
     fn with_context<R>(&self, work: impl FnOnce(&mut Context<'_>) -> R) -> R {
-        work(&mut Context::with_sink(self.now, &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
+        work(&mut Context::new(self.now, &NoEffects, &mut Stats::default(), &mut Rng::new(0)))
     }
 }
 

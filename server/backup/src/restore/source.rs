@@ -3,9 +3,8 @@
 use std::io::{self, BufReader, Read};
 
 use indicatif::ProgressBar;
-use nuthatch_engine::internal::{ForeignSearch, INDEXES_FIELD};
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{LoadError, RdbKey, RdbReader};
+use nuthatch_engine::{ForeignSearch, INDEXES_FIELD, LoadError, RdbKey, RdbReader};
 use nuthatch_proto::slot::Slot;
 use nuthatch_search::Definitions;
 

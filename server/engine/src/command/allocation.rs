@@ -49,12 +49,12 @@ pub(super) fn admit_growth(cx: &Context<'_>, string: &StringMut<'_>, len: usize)
 /// Precedes a write that will need up to `most` bytes, and is not refused for them. It fails only if the caller will run it again.
 #[inline]
 pub(crate) fn announce(cx: &Context<'_>, most: usize, exact: impl Fn() -> usize) -> Handled {
-    if most >= LARGE && cx.sink().must_wait_for(most, &exact) { Err(shortage(cx)) } else { Ok(()) }
+    if most >= LARGE && cx.sink.must_wait_for(most, &exact) { Err(shortage(cx)) } else { Ok(()) }
 }
 
 /// How often a popped member is copied: into the reply, and into a record if anybody reads those.
 pub(super) fn copies_of_member(cx: &Context<'_>) -> usize {
-    1 + usize::from(cx.sink().reads_values())
+    1 + usize::from(cx.sink.reads_values())
 }
 
 /// About how long a reply with these elements is.

@@ -85,7 +85,7 @@ pub(super) fn rename(
 /// Gives a key that is there another name.
 /// A value that leaves its slot is logged whole.
 fn announce_move(cx: &Context<'_>, bytes: usize, leaves_slot: impl Fn() -> bool) -> Handled {
-    announce(cx, 2 * bytes, || if cx.sink().reads_values() && leaves_slot() { 2 * bytes } else { 0 })
+    announce(cx, 2 * bytes, || if cx.sink.reads_values() && leaves_slot() { 2 * bytes } else { 0 })
 }
 
 fn rename_key(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, from: &[u8], to: &[u8]) {

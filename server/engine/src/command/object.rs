@@ -307,7 +307,8 @@ mod tests {
     fn uses_are_counted_under_an_lfu_policy() {
         let mut bench = Bench::new();
         let uses = Uses::Count(Counting { log_factor: 0, decay_minutes: 1 });
-        bench.engine.tune(Tuning { uses, shared_integers: false, ..Tuning::default() });
+        bench.engine.track_uses(0, uses);
+        bench.engine.tune(Tuning { shared_integers: false, ..Tuning::default() });
         bench.check_all(&[
             ("OBJECT FREQ none", "nil"),
             ("SET a 1", "+OK"),

@@ -254,8 +254,8 @@ impl<'a> LockedSlots<'a> {
             return;
         }
         match &self.held {
-            Held::One(slot, _) => cx.sink().note_read(Some(*slot)),
-            Held::Many(guards) => guards.iter().for_each(|(place, _)| cx.sink().note_read(Some(place.slot))),
+            Held::One(slot, _) => cx.sink.note_read(Some(*slot)),
+            Held::Many(guards) => guards.iter().for_each(|(place, _)| cx.sink.note_read(Some(place.slot))),
         }
     }
 

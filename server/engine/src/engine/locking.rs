@@ -207,8 +207,7 @@ mod tests {
 
     #[test]
     fn nothing_that_may_be_deferred_blocks_on_a_busy_slot() {
-        use crate::internal::{Eviction, First, evict};
-        use crate::{Among, Chart, Evicted};
+        use crate::{Among, Chart, Evicted, Eviction, First};
 
         let mut bench = Bench::new();
         bench.check_all(&[
@@ -220,8 +219,9 @@ mod tests {
         let place = Place { db: 0, slot: Slot::of_key(b"busy") };
         let conflict = Conflict(Cause::Slot(place));
         let mut rng = crate::Rng::new(1);
-        let mut cx = Context::without_sink(
+        let mut cx = Context::new(
             nuthatch_proto::ids::Timestamp(bench.now + 100),
+            &crate::NoEffects,
             &mut bench.stats,
             &mut rng,
         );
@@ -238,7 +238,7 @@ mod tests {
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
         let mut chart = Chart::default();
         assert_eq!(
-            [(); 2].map(|()| evict(engine, &mut cx, eviction, &mut chart)),
+            [(); 2].map(|()| engine.evict(&mut cx, eviction, &mut chart)),
             [Evicted::Key, Evicted::Later]
         );
         assert_eq!((cx.stats.expired_keys, cx.stats.evicted_keys), (1, 1));

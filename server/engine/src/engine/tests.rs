@@ -6,7 +6,6 @@ use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 
 use super::*;
-use crate::internal::execute;
 use crate::testing::{Bench, printed};
 use crate::{NoEffects, Rng, Stats};
 
@@ -58,10 +57,10 @@ fn a_database_in_numbers() {
 fn run(engine: &Engine, command: DataCommand, words: &[String]) -> String {
     let args: OwnedArgs = words.iter().collect();
     let (mut stats, mut rng, mut out) = (Stats::default(), Rng::new(1), Vec::new());
-    let mut cx = Context::with_sink(Timestamp(1), &NoEffects, &mut stats, &mut rng);
+    let mut cx = Context::new(Timestamp(1), &NoEffects, &mut stats, &mut rng);
     let slot = Slot::of_key(words[1].as_bytes());
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-    execute(engine, &mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
+    engine.execute(&mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
     printed(&out)
 }
 

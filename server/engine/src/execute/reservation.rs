@@ -231,23 +231,23 @@ impl Engine {
     pub fn stop_draining(&self) {
         self.turns.set_draining(false);
     }
-}
 
-/// Reserves the slots that a command needs, or none; `slot` is that of its first key. A shut gate is the command's to report.
-#[inline]
-pub fn reserve_for(
-    engine: &Engine,
-    reservation: &mut Reservation,
-    db: usize,
-    (command, args, slot): (DataCommand, Args<'_>, Slot),
-) -> Result<(), Conflict> {
-    let first = Place { db, slot };
-    let several = command::places(command, args, first, engine);
-    let places = several.as_deref().unwrap_or(std::slice::from_ref(&first));
-    if places.iter().all(|place| reservation.has(*place)) {
-        return Ok(());
+    /// Reserves the slots that a command needs, or none; `slot` is that of its first key. A shut gate is the command's to report.
+    #[inline]
+    pub fn reserve_for(
+        &self,
+        reservation: &mut Reservation,
+        db: usize,
+        (command, args, slot): (DataCommand, Args<'_>, Slot),
+    ) -> Result<(), Conflict> {
+        let first = Place { db, slot };
+        let several = command::places(command, args, first, self);
+        let places = several.as_deref().unwrap_or(std::slice::from_ref(&first));
+        if places.iter().all(|place| reservation.has(*place)) {
+            return Ok(());
+        }
+        self.reserve(reservation, db, places).map(|_refused| ())
     }
-    engine.reserve(reservation, db, places).map(|_refused| ())
 }
 
 #[cfg(test)]
@@ -258,7 +258,6 @@ mod tests {
     use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
     use super::*;
-    use crate::internal::execute;
     use crate::testing::Bench;
 
     fn reserve(engine: &Engine, reservation: &mut Reservation, keys: &str) -> Result<(), Conflict> {
@@ -289,7 +288,7 @@ mod tests {
         let (args, mut out) = (["SET", "a", "3"].iter().collect::<OwnedArgs>(), Vec::new());
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let ran =
-            execute(engine, &mut cx, 0, DataCommand::Set, args.as_args(), Slot::of_key(b"a"), &mut reply);
+            engine.execute(&mut cx, 0, DataCommand::Set, args.as_args(), Slot::of_key(b"a"), &mut reply);
         assert_eq!(ran, Ok(()));
         drop(cx);
         assert!(!end(&mut bench, &mut script), "nothing waits");

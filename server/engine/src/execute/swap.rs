@@ -89,7 +89,7 @@ impl Engine {
         let mut slots = self.lock_occupied([one, other]);
         let count = slots.len() / 2;
         let (left, right) = slots.split_at_mut(count);
-        cx.sink().join();
+        cx.sink.join();
         for ((place, left), (there, right)) in left.iter_mut().zip(right) {
             if left.len() + right.len() > 0 {
                 self.expire_watched(cx, (*place, left), (*there, right));
@@ -105,12 +105,12 @@ impl Engine {
                 place.emit(cx, Effect::SwapSlot { with: other });
             }
         }
-        cx.sink().part();
+        cx.sink.part();
         [one, other].into_iter().for_each(|db| self.hash().compression.reset(db));
         self.tell_observer(|observer| observer.all_changed());
         self.databases.get_or_create(one).wheels.swap(&self.databases.get_or_create(other).wheels);
         if self.is_followed() {
-            cx.sink().done(true);
+            cx.sink.done(true);
             self.end_unit(cx);
         }
         // Those who wait in one may find in it now what was in the other.

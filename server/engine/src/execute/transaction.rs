@@ -70,23 +70,23 @@ impl Engine {
         super::settle(cx, &mut slots);
         slots.note_reads(cx);
     }
-}
 
-/// Adds the slots that a command needs; `slot` is that of its first key.
-pub fn add_places(
-    engine: &Engine,
-    places: &mut Places,
-    db: usize,
-    command: DataCommand,
-    args: Args<'_>,
-    slot: Slot,
-) {
-    let first = Place { db, slot };
-    match command::places(command, args, first, engine) {
-        None => {
-            places.0.insert(first);
+    /// Adds the slots that a command needs; `slot` is that of its first key.
+    pub fn add_places(
+        &self,
+        places: &mut Places,
+        db: usize,
+        command: DataCommand,
+        args: Args<'_>,
+        slot: Slot,
+    ) {
+        let first = Place { db, slot };
+        match command::places(command, args, first, self) {
+            None => {
+                places.0.insert(first);
+            }
+            Some(several) => places.0.extend(several),
         }
-        Some(several) => places.0.extend(several),
     }
 }
 
@@ -128,28 +128,28 @@ impl Transaction<'_> {
     /// Lets others see what was done, and unlocks the slots.
     pub fn end(mut self, cx: &mut Context<'_>) {
         if self.slots.is_followed() {
-            cx.sink().end();
+            cx.sink.end();
         }
         cx.touched.take_over(&mut self.held);
         super::settle(cx, &mut self.slots);
         self.slots.note_reads(cx);
     }
-}
 
-/// Runs one command in a database. Its places must be among those that were given at the beginning.
-pub fn execute_in(
-    transaction: &mut Transaction<'_>,
-    cx: &mut Context<'_>,
-    db: usize,
-    command: DataCommand,
-    args: Args<'_>,
-    reply: &mut ReplyWriter<'_>,
-) {
-    transaction.slots.select(db);
-    cx.touched.set_noting(transaction.slots.is_attended());
-    super::answer_followed(command, cx, &mut transaction.slots, args, reply);
-    cx.touched.set_noting(false);
-    cx.touched.append_to(&mut transaction.held);
+    /// Runs one command in a database. Its places must be among those that were given at the beginning.
+    pub fn run(
+        &mut self,
+        cx: &mut Context<'_>,
+        db: usize,
+        command: DataCommand,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        self.slots.select(db);
+        cx.touched.set_noting(self.slots.is_attended());
+        super::answer_followed(command, cx, &mut self.slots, args, reply);
+        cx.touched.set_noting(false);
+        cx.touched.append_to(&mut self.held);
+    }
 }
 
 #[cfg(test)]
@@ -159,7 +159,6 @@ mod tests {
     use nuthatch_proto::resp::args::OwnedArgs;
 
     use super::*;
-    use crate::internal::execute;
     use crate::testing::{Bench, printed};
     use crate::{EngineOptions, Gate, NoEffects, Rng, Stats};
 
@@ -177,13 +176,13 @@ mod tests {
         for (command, text) in commands {
             let args = words(text);
             let slot = Slot::of_key(args.as_args().at(1));
-            add_places(engine, &mut places, 0, *command, args.as_args(), slot);
+            engine.add_places(&mut places, 0, *command, args.as_args(), slot);
         }
         let Some(mut transaction) = engine.begin(cx, &places, watching)? else { return Ok(None) };
         let mut out = Vec::new();
         for (command, text) in commands {
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-            execute_in(&mut transaction, cx, 0, *command, words(text).as_args(), &mut reply);
+            transaction.run(cx, 0, *command, words(text).as_args(), &mut reply);
         }
         transaction.end(cx);
         Ok(Some(printed(&out)))
@@ -225,7 +224,8 @@ mod tests {
         let (args, mut out) = (["SET", "a", "1"].iter().collect::<OwnedArgs>(), Vec::new());
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let slot = Slot::of_key(b"a");
-        execute(engine, &mut cx, 0, DataCommand::Set, args.as_args(), slot, &mut reply)
+        engine
+            .execute(&mut cx, 0, DataCommand::Set, args.as_args(), slot, &mut reply)
             .expect("gates are open");
         assert!(!watching.is_touched());
         drop(cx);
@@ -240,7 +240,7 @@ mod tests {
         let engine = &Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 5 });
         let run = |seed: u64, work: &dyn Fn(&mut Context<'_>)| {
             let (mut stats, mut rng) = (Stats::default(), Rng::new(seed));
-            let mut cx = Context::with_sink(Timestamp(1), &NoEffects, &mut stats, &mut rng);
+            let mut cx = Context::new(Timestamp(1), &NoEffects, &mut stats, &mut rng);
             work(&mut cx);
         };
         let both = [(DataCommand::Incr, "INCR a"), (DataCommand::Incr, "INCR b")];

@@ -201,52 +201,52 @@ impl Engine {
             });
         }
     }
-}
 
-/// Runs a command that may have to wait. `None` if it did not: then its reply is written. Otherwise nothing is
-/// written, and the mailbox hears of the end.
-pub fn execute_or_wait(
-    engine: &Engine,
-    cx: &mut Context<'_>,
-    db: usize,
-    (command, args, slot): (DataCommand, Args<'_>, Slot),
-    mailbox: Arc<dyn Mailbox>,
-    reply: &mut ReplyWriter<'_>,
-) -> Result<Option<Wait>, Refused> {
-    let first = Place { db, slot };
-    let places = command::places(command, args, first, engine).unwrap_or_else(|| smallvec![first]);
-    let mut slots =
-        engine.lock_available(cx, &places, |on_busy| engine.lock_with_destinations(db, &places, on_busy))?;
-    slots.note_reads(cx);
-    let start = reply.mark();
-    cx.touched.set_noting(slots.is_attended());
-    if slots.is_followed() {
-        if let Err(error) = super::preserve(&slots, cx, command, args) {
-            reply.error(&error.to_string());
-            return Ok(None);
+    /// Runs a command that may have to wait. `None` if it did not: then its reply is written. Otherwise nothing is
+    /// written, and the mailbox hears of the end.
+    pub fn execute_or_wait(
+        &self,
+        cx: &mut Context<'_>,
+        db: usize,
+        (command, args, slot): (DataCommand, Args<'_>, Slot),
+        mailbox: Arc<dyn Mailbox>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<Option<Wait>, Refused> {
+        let first = Place { db, slot };
+        let places = command::places(command, args, first, self).unwrap_or_else(|| smallvec![first]);
+        let mut slots =
+            self.lock_available(cx, &places, |on_busy| self.lock_with_destinations(db, &places, on_busy))?;
+        slots.note_reads(cx);
+        let start = reply.mark();
+        cx.touched.set_noting(slots.is_attended());
+        if slots.is_followed() {
+            if let Err(error) = super::preserve(&slots, cx, command, args) {
+                reply.error(&error.to_string());
+                return Ok(None);
+            }
+            cx.sink.begin(db, Running::Data(command, args));
         }
-        cx.sink().begin(db, Running::Data(command, args));
+        cx.sink.join();
+        let tried = command::attempt(command, mailbox.resumed_rank().is_some(), cx, &mut slots, args, reply);
+        if let Err(error) = &tried {
+            reply.rewind(start);
+            reply.error(&error.to_string());
+        }
+        cx.on_reply.inspect(|observer| observer(reply));
+        cx.sink.part();
+        slots.note_reads(cx);
+        if slots.is_followed() {
+            cx.sink.done(true);
+            cx.sink.end();
+        }
+        cx.touched.set_noting(false);
+        match tried {
+            Ok(None) => super::settle(cx, &mut slots),
+            Ok(Some(request)) => return Ok(Some(self.enter(request, &mut slots, reply.protocol(), mailbox))),
+            Err(_) => {}
+        }
+        Ok(None)
     }
-    cx.sink().join();
-    let tried = command::attempt(command, mailbox.resumed_rank().is_some(), cx, &mut slots, args, reply);
-    if let Err(error) = &tried {
-        reply.rewind(start);
-        reply.error(&error.to_string());
-    }
-    cx.on_reply.inspect(|observer| observer(reply));
-    cx.sink().part();
-    slots.note_reads(cx);
-    if slots.is_followed() {
-        cx.sink().done(true);
-        cx.sink().end();
-    }
-    cx.touched.set_noting(false);
-    match tried {
-        Ok(None) => super::settle(cx, &mut slots),
-        Ok(Some(request)) => return Ok(Some(engine.enter(request, &mut slots, reply.protocol(), mailbox))),
-        Err(_) => {}
-    }
-    Ok(None)
 }
 
 /// Gives those who wait for a key what it has for them now, until it has nothing more or nobody is left.
@@ -320,26 +320,26 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys
     let mut out = Vec::new();
     // Also without followers: a writable replica must tell this write from those of its primary.
     if waiter.writes() {
-        cx.sink().begin(slots.db(), Running::Serving);
+        cx.sink.begin(slots.db(), Running::Serving);
     }
     let mut reply = ReplyWriter::new(&mut out, waiter.protocol).fallible(cx.can_allocate);
     let begin = reply.mark();
     // After a transaction or a script, nothing else keeps the effects of BLMOVE or XREADGROUP together.
-    cx.sink().join();
+    cx.sink.join();
     let attempt = waiter.mailbox.attempt().filter(|_| waiter.writes());
-    attempt.inspect(|&attempt| cx.sink().begin_serving(attempt));
+    attempt.inspect(|&attempt| cx.sink.begin_serving(attempt));
     command::meet(&waiter.demand, cx, slots, keys, &mut reply);
     // The client has changed nothing then. It runs its command again, and waits for the memory by itself.
     let lacks_memory = cx.take_shortage() || (reply.is_cut() && !waiter.writes());
     if reply.is_cut() {
         reply.refuse(begin);
     }
-    attempt.inspect(|_| cx.sink().end_serving(&out));
-    cx.sink().part();
+    attempt.inspect(|_| cx.sink.end_serving(&out));
+    cx.sink.part();
     if waiter.writes() {
-        cx.sink().done(true);
+        cx.sink.done(true);
         if slots.is_followed() {
-            cx.sink().end();
+            cx.sink.end();
         }
     }
     waiter.mailbox.deliver(if lacks_memory { Outcome::Moved } else { Outcome::Reply(out) });

@@ -25,15 +25,12 @@ mod read;
 mod shift;
 mod stream;
 
-use std::ops::RangeInclusive;
-
 use nuthatch_proto::slot::Slot;
 
 pub(crate) use append::append_used;
 pub use append::{TooLong, append, append_indexes, append_library};
 pub use group::Group;
 pub(crate) use read::Class;
-pub(crate) use read::module_effect;
 pub use read::{Change, Malformed, Record};
 pub use shift::shift_times;
 
@@ -48,12 +45,6 @@ pub const LIBRARY_SLOT: Slot = Slot::new(0).expect("0 is a slot");
 
 /// The subkind of a module record that holds a whole value.
 pub(crate) const WHOLE_MODULE: u8 = 0;
-
-/// Offsets beyond any allocation that no record may have, because the released API gives them another meaning.
-pub(crate) const RESERVED_OFFSETS: RangeInclusive<usize> = {
-    let first = 1 << (usize::BITS - 1);
-    first..=first + 256
-};
 
 /// How many bits of the head are the kind.
 const KIND_BITS: u32 = 5;

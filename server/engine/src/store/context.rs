@@ -12,7 +12,7 @@ use nuthatch_proto::slot::Slot;
 use crate::base::notice::{Classes, FIELD_CHANNELS, NoNotices, NoticeSink};
 use crate::base::rng::Rng;
 use crate::base::time_shift::TimeShift;
-use crate::store::effect::{EffectSink, NoEffects};
+use crate::store::effect::EffectSink;
 use crate::store::mark::{Conflict, Holder, OnBusy};
 use crate::store::text::SharedRequest;
 use crate::store::touched::{HeldBack, Touched};
@@ -24,9 +24,7 @@ pub struct Context<'a> {
     /// How far the wall clock, which absolute times in requests, replies and files use, is ahead of `now`.
     pub wall_offset: TimeShift,
     /// Who hears of every change, under the lock of its slot.
-    pub effects: &'a dyn crate::compat::effects::sink::EffectSink,
-    /// Takes the place of `effects`, which only callers of the released API set.
-    pub(crate) sink: Option<&'a dyn EffectSink>,
+    pub sink: &'a dyn EffectSink,
     /// The thread's counters.
     pub stats: &'a mut Stats,
     /// The thread's randomness.
@@ -67,13 +65,13 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// Surroundings in which nobody asks for keyspace notices.
     #[inline]
-    pub(crate) fn without_sink(now: Timestamp, stats: &'a mut Stats, rng: &'a mut Rng) -> Self {
+    pub fn new(now: Timestamp, sink: &'a dyn EffectSink, stats: &'a mut Stats, rng: &'a mut Rng) -> Self {
         Self {
             now,
             wall_offset: TimeShift::ZERO,
-            effects: &NoEffects,
-            sink: None,
+            sink,
             stats,
             rng,
             notices: &NoNotices,
@@ -117,16 +115,10 @@ impl<'a> Context<'a> {
         self.lacks_memory.take()
     }
 
-    /// The receiver of effects.
-    #[inline]
-    pub(crate) fn sink(&self) -> &dyn EffectSink {
-        self.sink.unwrap_or(&self.effects)
-    }
-
     #[inline]
     pub(crate) fn note_read(&self, slot: Option<Slot>) {
         if self.reports_reads {
-            self.sink().note_read(slot);
+            self.sink.note_read(slot);
         }
     }
 
@@ -167,6 +159,24 @@ impl<'a> Context<'a> {
         if !fields.is_empty() {
             self.notices.notify_fields(db, event, key, &fields);
         }
+    }
+
+    /// Has [`execute`] and [`execute_or_wait`] show the reply between [`EffectSink::join`] and [`EffectSink::part`].
+    #[inline]
+    pub fn on_reply(&mut self, observer: &'a dyn Fn(&ReplyWriter<'_>)) {
+        self.on_reply = Some(observer);
+    }
+
+    /// Sets what a command does if a slow one has its slot.
+    #[inline]
+    pub fn set_on_busy(&mut self, on_busy: OnBusy) {
+        self.on_busy = on_busy;
+    }
+
+    /// Sets whether the engine calls [`EffectSink::note_read`].
+    #[inline]
+    pub fn report_reads(&mut self, on: bool) {
+        self.reports_reads = on;
     }
 }
 

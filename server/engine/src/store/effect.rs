@@ -1,6 +1,4 @@
 //! What a write changed: the unit of replication and of slot migration.
-//!
-//! These types are internal and may grow. `compat/effects` derives the released ones from them.
 
 mod indexes;
 

@@ -48,18 +48,18 @@ pub(crate) struct KeyHash {
 
 #[derive(Default)]
 struct PerDatabase {
-    /// 0 for the engine's [`Uses`], or one of the constants below.
+    /// Its [`Uses`], as one of the constants below.
     uses: AtomicU8,
-    is_adaptive: AtomicBool,
     /// Set by the first conversion of usage bits, because the engine has no clock when the policy is changed.
     policy_change: Mutex<Option<PolicyChange>>,
     account: OnceLock<Box<Account>>,
     index_bytes: Arc<AtomicUsize>,
 }
 
-const TIME: u8 = 1;
-const COUNT: u8 = 2;
-const QUEUE: u8 = 3;
+const TIME: u8 = 0;
+const COUNT: u8 = 1;
+const QUEUE: u8 = 2;
+const DENSITY: u8 = 3;
 
 impl KeyHash {
     pub(crate) fn new(seed: u64, databases: usize) -> Self {
@@ -95,12 +95,11 @@ impl KeyHash {
     /// What the stamps of a database's keys mean.
     #[inline]
     pub(crate) fn uses(&self, db: usize) -> Uses {
-        let queued = || if self.is_adaptive(db) { Uses::Density } else { Uses::Queue };
         match self.databases[db].uses.load(Ordering::Relaxed) {
             TIME => Uses::Time,
             COUNT => Uses::Count(self.tuned.counting()),
-            QUEUE => queued(),
-            _ => Some(self.tuned.uses()).filter(|uses| *uses != Uses::Queue).unwrap_or_else(queued),
+            QUEUE => Uses::Queue,
+            _ => Uses::Density,
         }
     }
 
@@ -122,28 +121,19 @@ impl KeyHash {
         stamp.convert(change, self.tuned.counting(), queues)
     }
 
-    /// Tells [`Uses::Density`] from [`Uses::Queue`]. It is stored apart because the released API sets it apart.
-    #[inline]
-    pub(crate) fn is_adaptive(&self, db: usize) -> bool {
-        self.databases[db].is_adaptive.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_adaptive(&self, db: usize, is_adaptive: bool) {
-        self.databases[db].is_adaptive.store(is_adaptive, Ordering::Relaxed);
-    }
-
-    /// With `None`, the database follows the engine's tuning.
-    pub(crate) fn set_uses(&self, db: usize, uses: Option<Uses>) {
+    pub(crate) fn set_uses(&self, db: usize, uses: Uses) {
         let code = match uses {
-            None => 0,
-            Some(Uses::Time) => TIME,
-            Some(Uses::Count(counting)) => {
+            Uses::Time => TIME,
+            Uses::Count(counting) => {
                 self.tuned.set_counting(counting);
                 COUNT
             }
-            Some(Uses::Queue | Uses::Density) => QUEUE,
+            Uses::Queue => QUEUE,
+            Uses::Density => DENSITY,
         };
-        if self.databases[db].uses.swap(code, Ordering::Relaxed) != code {
+        let former = self.uses(db);
+        self.databases[db].uses.store(code, Ordering::Relaxed);
+        if Kind::of(former) != Kind::of(uses) {
             *self.databases[db].policy_change.lock() = None;
         }
     }

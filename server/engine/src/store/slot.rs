@@ -121,7 +121,7 @@ impl Place {
         {
             cx.touched.note(self, key, serves);
         }
-        cx.sink().emit(self.db, self.slot, &effect);
+        cx.sink.emit(self.db, self.slot, &effect);
     }
 
     /// Notes a key for those who attend to it, of a command that counts as a change whatever it found.

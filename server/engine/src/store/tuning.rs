@@ -22,8 +22,6 @@ pub struct Tuning {
     pub string_max: usize,
     /// The longest HyperLogLog that is kept sparse, its header included: `hll-sparse-max-bytes`.
     pub hll_sparse_max: usize,
-    /// What is remembered of the use of keys.
-    pub uses: crate::compat::eviction::Uses,
     /// Whether OBJECT REFCOUNT may say of small integers that many keys share them, as Redis's do.
     pub shared_integers: bool,
     /// Whose names OBJECT ENCODING gives.
@@ -60,7 +58,6 @@ impl Default for Tuning {
             limits: Limits::default(),
             string_max: 512 * 1024 * 1024,
             hll_sparse_max: 3000,
-            uses: Uses::Time.released(),
             shared_integers: true,
             encoding_names: EncodingNames::Redis72,
             named_databases: 16,
@@ -88,8 +85,6 @@ pub(crate) struct Tuned {
     hll_sparse_max: AtomicUsize,
     /// 0 while copies of keys carry no eviction history.
     history_time: AtomicU64,
-    counts: AtomicBool,
-    queues: AtomicBool,
     log_factor: AtomicU32,
     decay_minutes: AtomicU32,
     shared_integers: AtomicBool,
@@ -118,8 +113,6 @@ impl Tuned {
             string_max: AtomicUsize::default(),
             hll_sparse_max: AtomicUsize::default(),
             history_time: AtomicU64::default(),
-            counts: AtomicBool::default(),
-            queues: AtomicBool::default(),
             log_factor: AtomicU32::default(),
             decay_minutes: AtomicU32::default(),
             shared_integers: AtomicBool::default(),
@@ -133,7 +126,6 @@ impl Tuned {
 
     pub(crate) fn set(&self, tuning: Tuning) {
         let Tuning { limits, string_max, hll_sparse_max, .. } = tuning;
-        let uses = tuning.uses.current();
         self.hash_entries.store(limits.hash_entries, Relaxed);
         self.hash_value.store(limits.hash_value, Relaxed);
         self.list_size.store(limits.list_size, Relaxed);
@@ -146,11 +138,6 @@ impl Tuned {
         self.stream_node_bytes.store(limits.stream_node_bytes, Relaxed);
         self.string_max.store(string_max, Relaxed);
         self.hll_sparse_max.store(hll_sparse_max, Relaxed);
-        if let Uses::Count(counting) = uses {
-            self.set_counting(counting);
-        }
-        self.counts.store(matches!(uses, Uses::Count(_)), Relaxed);
-        self.queues.store(uses == Uses::Queue, Relaxed);
         self.shared_integers.store(tuning.shared_integers, Relaxed);
         self.older_names.store(tuning.encoding_names == EncodingNames::Redis70, Relaxed);
         self.named_databases.store(tuning.named_databases, Relaxed);
@@ -199,14 +186,6 @@ impl Tuned {
         self.hll_sparse_max.load(Relaxed)
     }
 
-    #[inline]
-    pub(crate) fn uses(&self) -> Uses {
-        if self.counts.load(Relaxed) {
-            return Uses::Count(self.counting());
-        }
-        if self.queues.load(Relaxed) { Uses::Queue } else { Uses::Time }
-    }
-
     pub(crate) fn set_counting(&self, counting: Counting) {
         self.log_factor.store(counting.log_factor, Relaxed);
         self.decay_minutes.store(counting.decay_minutes, Relaxed);
@@ -242,24 +221,22 @@ mod tests {
         let tuned = Tuned::new(7);
         assert_eq!(tuned.limits(), Limits { hash_seed: 7, ..Limits::default() });
         let limits = Limits { hash_entries: 3, list_size: -1, hash_seed: 9, ..Limits::default() };
-        let uses = Uses::Count(Counting { log_factor: 2, decay_minutes: 4 });
         let encoding_names = EncodingNames::Redis70;
         let tuning = Tuning {
             limits,
             string_max: 5,
             hll_sparse_max: 6,
-            uses: uses.released(),
             shared_integers: false,
             encoding_names,
             named_databases: 8,
         };
         tuned.set(tuning);
         assert_eq!(tuned.limits(), Limits { hash_seed: 7, ..limits });
-        assert_eq!((tuned.string_max(), tuned.uses(), tuned.shared_integers()), (5, uses, false));
+        assert_eq!((tuned.string_max(), tuned.shared_integers()), (5, false));
         assert_eq!((tuned.hll_sparse_max(), tuned.named_databases()), (6, 8));
         assert_eq!(tuned.encoding_names(), encoding_names);
         tuned.set(Tuning::default());
-        assert_eq!((tuned.uses(), tuned.shared_integers()), (Uses::Time, true));
+        assert!(tuned.shared_integers());
         assert_eq!(tuned.encoding_names(), EncodingNames::Redis72);
     }
 }

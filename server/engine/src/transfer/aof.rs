@@ -17,7 +17,6 @@ use nuthatch_proto::slot::Slot;
 use self::commands::Commands;
 pub use self::manifest::{BadManifest, parse_manifest};
 use crate::engine::Engine;
-use crate::execute::{execute, execute_keyspace};
 use crate::format::libraries::{Conflicts, Edit, Libraries};
 use crate::format::rdb::file::LoadError;
 use crate::format::rdb::printable;
@@ -179,11 +178,12 @@ impl Replayer<'_> {
         let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
         match handler {
             Some(Handler::Data(command)) => {
-                execute(self.engine, cx, self.db, command, args, slot, reply)
+                self.engine
+                    .execute(cx, self.db, command, args, slot, reply)
                     .map_err(|refused| refused.to_string())?;
             }
             Some(Handler::Keyspace(command)) => {
-                execute_keyspace(self.engine, cx, self.db, command, args, reply)
+                self.engine.execute_keyspace(cx, self.db, command, args, reply)
             }
             _ => {
                 return Err("unsupported command".to_owned());

@@ -141,7 +141,7 @@ impl Engine {
                     target.finish(&first, applied, &mut coming)?;
                     self.apply_run(target, place, &mut coming)?;
                 }
-                None => coming.note(apply_record(self, cx, &first))?,
+                None => coming.note(self.apply_record(cx, &first))?,
             }
         }
         Ok(coming.at())
@@ -210,19 +210,19 @@ impl Engine {
         let swaps = matches!(record.change, Change::Effect(Effect::SwapSlot { .. }));
         (!swaps && record.db < self.databases()).then_some(Place { db: record.db, slot: record.slot })
     }
-}
 
-/// Applies one record.
-pub fn apply_record(engine: &Engine, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
-    let Record { db, slot, ref change } = *record;
-    if db >= engine.databases() {
-        return Err(Divergence::NoDatabase(db));
+    /// Applies one record.
+    pub fn apply_record(&self, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
+        let Record { db, slot, ref change } = *record;
+        if db >= self.databases() {
+            return Err(Divergence::NoDatabase(db));
+        }
+        let mut target = Target::lock(self, cx, Place { db, slot });
+        if let Change::Effect(Effect::SwapSlot { with }) = *change {
+            return target.swap(with);
+        }
+        target.apply(change)
     }
-    let mut target = Target::lock(engine, cx, Place { db, slot });
-    if let Change::Effect(Effect::SwapSlot { with }) = *change {
-        return target.swap(with);
-    }
-    target.apply(change)
 }
 
 impl Target<'_, '_, '_> {

@@ -11,7 +11,7 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use crate::engine::{Engine, Refused};
-use crate::execute::transaction::{Places, add_places, execute_in};
+use crate::execute::transaction::Places;
 use crate::execute::watch::Watching;
 use crate::format::rdb::Version;
 use crate::store::context::Context;
@@ -37,7 +37,7 @@ impl Engine {
     pub fn can_pack(&self, cx: &mut Context<'_>, db: usize, slot: Slot, key: &[u8]) -> bool {
         let args: OwnedArgs = [b"GET".as_slice(), key].iter().collect();
         let mut places = Places::default();
-        add_places(self, &mut places, db, DataCommand::Get, args.as_args(), slot);
+        self.add_places(&mut places, db, DataCommand::Get, args.as_args(), slot);
         // Packing reports a slot that is not served.
         let Ok(Some(mut transaction)) = self.begin(cx, &places, None) else { return true };
         let bytes = transaction.memory_bytes(cx, db, key);
@@ -77,13 +77,13 @@ impl Engine {
     pub fn deliver(&self, cx: &mut Context<'_>, parcel: Parcel) -> bool {
         let args: OwnedArgs = [b"DEL".as_slice(), &parcel.key].iter().collect();
         let mut places = Places::default();
-        add_places(self, &mut places, parcel.db, DataCommand::Del, args.as_args(), parcel.slot);
+        self.add_places(&mut places, parcel.db, DataCommand::Del, args.as_args(), parcel.slot);
         let mut answer = Vec::new();
         let begun = self.begin(cx, &places, Some(&parcel.watching));
         let gone = match begun {
             Ok(Some(mut transaction)) => {
                 let mut reply = ReplyWriter::new(&mut answer, Protocol::Resp2);
-                execute_in(&mut transaction, cx, parcel.db, DataCommand::Del, args.as_args(), &mut reply);
+                transaction.run(cx, parcel.db, DataCommand::Del, args.as_args(), &mut reply);
                 transaction.end(cx);
                 true
             }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Args;
+use nuthatch_proto::slot::Slot;
 
 use crate::command::key::{copy_database, move_database};
 use crate::engine::Engine;
@@ -96,17 +97,23 @@ impl Engine {
             .filter_map(|db| self.hash().existing_account(db))
             .for_each(Account::reset_events);
     }
-}
 
-/// The database that MOVE or COPY names as its destination.
-#[inline]
-pub fn destination_database(engine: &Engine, command: DataCommand, args: Args<'_>) -> Option<usize> {
-    if command == DataCommand::Move {
-        move_database(args, engine.usable_databases())
-    } else if command == DataCommand::Copy {
-        copy_database(args, engine.usable_databases())
-    } else {
-        None
+    /// The memory of one slot's keys in all databases, from a pass over them.
+    pub fn slot_memory(&self, slot: Slot) -> u64 {
+        let (slots, ()) = self.lock_everywhere(slot, || ());
+        slots.iter().flat_map(|(_, keys)| keys.iter()).map(cost).sum::<i64>() as u64
+    }
+
+    /// The database that MOVE or COPY names as its destination.
+    #[inline]
+    pub fn destination_database(&self, command: DataCommand, args: Args<'_>) -> Option<usize> {
+        if command == DataCommand::Move {
+            move_database(args, self.usable_databases())
+        } else if command == DataCommand::Copy {
+            copy_database(args, self.usable_databases())
+        } else {
+            None
+        }
     }
 }
 
@@ -135,7 +142,7 @@ mod tests {
     #[test]
     fn each_database_has_its_own_policy_and_counters() {
         let mut bench = Bench::new();
-        bench.engine.set_database_uses(1, Some(Uses::Count(Counting { log_factor: 0, decay_minutes: 0 })));
+        bench.engine.track_uses(1, Uses::Count(Counting { log_factor: 0, decay_minutes: 0 }));
         bench.check_all(&[("SET a 1", "+OK"), ("OBJECT IDLETIME a", ":0")]);
         bench.db = 1;
         bench.check_all(&[("GET a", "nil"), ("SET a 1", "+OK"), ("GET a", "1"), ("OBJECT FREQ a", ":6")]);

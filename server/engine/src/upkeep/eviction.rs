@@ -85,35 +85,6 @@ pub enum Evicted {
     Nothing,
 }
 
-/// Removes one key to make room. To be called between commands, or after [`Chart::spare`]. `chart` is the caller's, and always the same. A key's
-/// memory may come back only by [`Engine::reclaim`], if it is much.
-/// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
-pub fn evict(engine: &Engine, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Evicted {
-    if engine.hash().is_passive() {
-        return Evicted::Nothing;
-    }
-    let mut chances = CHANCES_MAX;
-    loop {
-        let Some((candidate, key)) = engine.stalest(cx, eviction, chart) else {
-            engine.hash().compression.note_eviction(chart.db, false);
-            return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
-        };
-        let queues = engine.hash().queues(candidate.place.db);
-        let verdict =
-            eviction.first.confirm(queues, &candidate, chances > 0, cx.rng, || chart.advance_clock(queues));
-        if let Verdict::Keep(stamp) = verdict {
-            if let Some(mut slot) = chart.lock(engine, candidate.place) {
-                slot.set_stamp(engine.hash(), &key, stamp);
-            }
-            chances -= 1;
-            continue;
-        }
-        engine.evict_key(cx, chart, candidate.place, &key);
-        engine.hash().compression.note_eviction(Some(candidate.place.db), true);
-        return Evicted::Key;
-    }
-}
-
 impl Engine {
     /// Removes a key, if it is still there and served here.
     fn evict_key(&self, cx: &mut Context<'_>, chart: &Chart, place: Place, key: &[u8]) {
@@ -151,6 +122,36 @@ impl Engine {
             self.refresh_own_marks();
         }
     }
+
+    /// Removes one key to make room. To be called between commands, or after [`Chart::spare`]. `chart` is the caller's, and always the same. A key's
+    /// memory may come back only by [`Engine::reclaim`], if it is much.
+    /// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
+    pub fn evict(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Evicted {
+        if self.hash().is_passive() {
+            return Evicted::Nothing;
+        }
+        let mut chances = CHANCES_MAX;
+        loop {
+            let Some((candidate, key)) = self.stalest(cx, eviction, chart) else {
+                self.hash().compression.note_eviction(chart.db, false);
+                return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
+            };
+            let queues = self.hash().queues(candidate.place.db);
+            let verdict = eviction
+                .first
+                .confirm(queues, &candidate, chances > 0, cx.rng, || chart.advance_clock(queues));
+            if let Verdict::Keep(stamp) = verdict {
+                if let Some(mut slot) = chart.lock(self, candidate.place) {
+                    slot.set_stamp(self.hash(), &key, stamp);
+                }
+                chances -= 1;
+                continue;
+            }
+            self.evict_key(cx, chart, candidate.place, &key);
+            self.hash().compression.note_eviction(Some(candidate.place.db), true);
+            return Evicted::Key;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -170,7 +171,7 @@ mod tests {
         for _ in 0..count {
             let (engine, mut cx) = bench.parts();
             let eviction = Eviction { among, first, samples: 400 };
-            if super::evict(engine, &mut cx, eviction, &mut chart) == Evicted::Nothing {
+            if engine.evict(&mut cx, eviction, &mut chart) == Evicted::Nothing {
                 break;
             }
         }
@@ -220,7 +221,7 @@ mod tests {
 
         let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"locked") }).lock();
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 100 };
-        while super::evict(engine, &mut cx, eviction, &mut chart) == Evicted::Key {}
+        while engine.evict(&mut cx, eviction, &mut chart) == Evicted::Key {}
         drop(locked);
         for reservation in &mut reservations {
             engine.end_reservation(&mut cx, reservation);
@@ -252,7 +253,7 @@ mod tests {
     fn the_key_that_was_used_least_goes_first_where_uses_are_counted() {
         let mut bench = Bench::new();
         let uses = Uses::Count(crate::Counting { log_factor: 0, decay_minutes: 1 });
-        bench.engine.tune(crate::Tuning { uses: uses.released(), ..crate::Tuning::default() });
+        bench.engine.track_uses(0, uses);
         for (key, uses) in [("a", 9), ("b", 3), ("c", 6)] {
             bench.check(&format!("SET {key} 1"), "+OK");
             (0..uses).for_each(|_| bench.check(&format!("GET {key}"), "1"));
@@ -264,7 +265,7 @@ mod tests {
     #[test]
     fn keys_that_are_used_outlive_any_number_that_come_once() {
         let mut bench = Bench::new();
-        bench.engine.tune(crate::Tuning { uses: Uses::Queue.released(), ..crate::Tuning::default() });
+        bench.engine.track_uses(0, Uses::Queue);
         let eviction = Eviction { among: Among::All, first: First::Unpromising, samples: 5 };
         let mut chart = Chart::default();
         for n in 0..5_000 {
@@ -274,7 +275,7 @@ mod tests {
                     bench.check(&format!("SET {key} 1"), "+OK");
                     if n >= 400 {
                         let (engine, mut cx) = bench.parts();
-                        assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
+                        assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
                     }
                 }
             }
@@ -295,7 +296,7 @@ mod tests {
             stored += usize::from(is_new);
             if is_new && stored > 200 {
                 let (engine, mut cx) = bench.parts();
-                assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
+                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
             }
             !is_new
         };
@@ -309,7 +310,7 @@ mod tests {
 
     fn evict_with(bench: &mut Bench, chart: &mut Chart, among: Among, first: First) -> Evicted {
         let (engine, mut cx) = bench.parts();
-        super::evict(engine, &mut cx, Eviction { among, first, samples: 5 }, chart)
+        engine.evict(&mut cx, Eviction { among, first, samples: 5 }, chart)
     }
 
     #[test]
@@ -458,11 +459,11 @@ mod tests {
             let eviction = Eviction { among, first: First::Any, samples: 5 };
             for _ in 0..3 {
                 let (engine, mut cx) = bench.parts();
-                assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Nothing);
+                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Nothing);
             }
             bench.check("SET a 1 EX 100", "+OK");
             let (engine, mut cx) = bench.parts();
-            assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
+            assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
             bench.check("DBSIZE", ":0");
         }
     }
@@ -479,7 +480,7 @@ mod tests {
         let (engine, mut cx) = bench.parts();
         // It may be served again in a moment: nobody is to be told that there is no memory.
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
-        assert_eq!(super::evict(engine, &mut cx, eviction, &mut Chart::default()), Evicted::Later);
+        assert_eq!(engine.evict(&mut cx, eviction, &mut Chart::default()), Evicted::Later);
         bench.engine.set_gate(slot, Gate::Open);
         bench.check("EXISTS a", ":1");
     }
@@ -508,7 +509,7 @@ mod tests {
             let mut chart = Chart::default();
             for _ in 0..500 {
                 let (engine, mut cx) = bench.parts();
-                assert_eq!(super::evict(engine, &mut cx, eviction, &mut chart), Evicted::Key);
+                assert_eq!(engine.evict(&mut cx, eviction, &mut chart), Evicted::Key);
             }
             let left = bench.run("KEYS *").matches("hot").count();
             assert!(left >= 980, "{left} keys of {hot} are left beside {cold}");

@@ -332,7 +332,7 @@ mod tests {
             bench.now += 64;
             let now = Timestamp(bench.now);
             steps += usize::from(bench.engine.rebuild_step(now));
-            let mut cx = Context::without_sink(now, &mut bench.stats, &mut rng);
+            let mut cx = Context::new(now, &crate::NoEffects, &mut bench.stats, &mut rng);
             while bench.engine.expire_step(&mut cx, 64).is_behind {}
             let allowed = times.values().filter(|&&time| time + 16 > now.0).count();
             assert!(bench.engine.count_keys_in_slot(0, Slot::of_key(b"{g}")) <= allowed);

@@ -22,7 +22,7 @@ mod words;
 
 use nuthatch_cluster::topology::TopologyChange;
 use nuthatch_cluster::views;
-use nuthatch_engine::internal::Report;
+use nuthatch_engine::Report;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 

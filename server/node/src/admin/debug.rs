@@ -11,9 +11,7 @@ use std::thread::{self, Builder};
 use std::time::Duration;
 
 use nuthatch_config::parse_memory;
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::{EffectSink, execute};
-use nuthatch_engine::{NoEffects, Rng, Stats};
+use nuthatch_engine::{EffectSink, Engine, NoEffects, Rng, Stats};
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -212,7 +210,7 @@ fn run_on_key(
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
     let slot = Slot::of_key(key);
-    match execute(&call.node.engine, &mut cx, call.session.db, command, args.as_args(), slot, &mut reply) {
+    match call.node.engine.execute(&mut cx, call.session.db, command, args.as_args(), slot, &mut reply) {
         Ok(()) => out,
         Err(_) => Vec::new(),
     }

@@ -22,8 +22,7 @@ pub(crate) mod system;
 
 use std::cell::OnceCell;
 
-use nuthatch_engine::DatabaseStats;
-use nuthatch_engine::internal::Report;
+use nuthatch_engine::{DatabaseStats, Report};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{MODULES, Module};
 use nuthatch_proto::resp::{Args, ReplyWriter};

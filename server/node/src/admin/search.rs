@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nuthatch_acl::Denial;
 use nuthatch_budget::Share;
-use nuthatch_engine::internal::check_paths;
+use nuthatch_engine::check_paths;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, KeyspaceCommand};
 use nuthatch_proto::resp::number::parse_integer;

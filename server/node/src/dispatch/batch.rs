@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_engine::OnBusy;
 use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Handler};
 use nuthatch_proto::internal::item::Header;
 use nuthatch_proto::resp::{Args, ReplyWriter};

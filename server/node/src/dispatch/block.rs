@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_cluster::forwarding::annotation::Annotation;
-use nuthatch_engine::internal::execute_or_wait;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -57,10 +56,10 @@ pub(super) fn run(
         if receipt::begin(batch.env.thread, session) {
             cx.on_reply(&end_receipt);
         }
-        let wait =
-            execute_or_wait(engine, &mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
-                .inspect_err(|_| receipt::cancel(batch.env.thread, session))
-                .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
+        let wait = engine
+            .execute_or_wait(&mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
+            .inspect_err(|_| receipt::cancel(batch.env.thread, session))
+            .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
         if cx.take_shortage() {
             return Ok(retry_for_memory(session, begin, reply));
         }

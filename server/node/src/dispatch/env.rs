@@ -1,6 +1,6 @@
 //! What all phases read: the time, the topology and the node's state, as a batch found them.
 
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_engine::OnBusy;
 use nuthatch_proto::ids::Timestamp;
 
 use super::status::Status;

@@ -19,8 +19,7 @@
 use std::mem;
 
 use nuthatch_budget::Admission;
-use nuthatch_engine::internal::{Demand, Eviction, destination_database, evict};
-use nuthatch_engine::{Chart, Engine, Evicted};
+use nuthatch_engine::{Chart, Demand, Engine, Evicted, Eviction};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::resp::Args;
@@ -192,7 +191,7 @@ pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<()
 pub(super) fn target(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Option<usize> {
     let own = spec.flags.contains(Flags::DENYOOM).then_some(db);
     let Handler::Data(command) = spec.handler else { return own };
-    destination_database(&node.engine, command, args).or(own)
+    node.engine.destination_database(command, args).or(own)
 }
 
 /// With rules per database: makes room where a command that runs in `db` adds data.
@@ -332,10 +331,10 @@ impl EngineSide {
             if thread.node.engine.free_dropped_index() {
                 return Evicted::Later;
             }
-            return evict(&thread.node.engine, &mut self.context(thread, now), eviction, chart);
+            return thread.node.engine.evict(&mut self.context(thread, now), eviction, chart);
         };
         chart.spare(Some(in_use));
-        let evicted = evict(&thread.node.engine, &mut self.context_with(thread, &tap, now), eviction, chart);
+        let evicted = thread.node.engine.evict(&mut self.context_with(thread, &tap, now), eviction, chart);
         chart.spare(None);
         evicted
     }

@@ -1,8 +1,7 @@
 //! The execute phase: hands a command to the engine or to `admin`.
 
 use nuthatch_config::Settings;
-use nuthatch_engine::internal::{OnBusy, Report, execute, execute_keyspace, wants_moment};
-use nuthatch_engine::{Conflict, Context};
+use nuthatch_engine::{Conflict, Context, OnBusy, Report};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, DataCommand, Flags, Group, KeyspaceCommand, NodeCommand, Traits, keys,
 };
@@ -81,8 +80,7 @@ pub(super) fn data(
         }
         cx.keep_expired = keep_expired;
         cx.set_on_busy(batch.env.on_busy);
-        let ran = execute(
-            &batch.env.thread.node.engine,
+        let ran = batch.env.thread.node.engine.execute(
             &mut cx,
             batch.session.db,
             which,
@@ -122,7 +120,7 @@ pub(super) fn keyspace(
         }
         let report = batch.env.thread.node.engine.report(batch.env.on_busy);
         let is_atomic = !matches!(batch.session.wait.progress, Some(Progress::Keys(_)))
-            && (which == KeyspaceCommand::SwapDb || wants_moment(&report, batch.session.db, which));
+            && (which == KeyspaceCommand::SwapDb || report.wants_moment(batch.session.db, which));
         report.check().map_err(Unserved::Conflict)?;
         if which == KeyspaceCommand::Keys && !is_atomic {
             return Ok(super::keys::step(batch, args.at(1), reply));
@@ -268,7 +266,7 @@ pub(super) fn run_on_databases(
     reply: &mut ReplyWriter<'_>,
 ) {
     let (node, begin, flushed) = (&*thread.node, reply.mark(), flush::databases(command, db));
-    execute_keyspace(&node.engine, cx, db, command, args, reply);
+    node.engine.execute_keyspace(cx, db, command, args, reply);
     if !flushed.is_empty()
         && !node.in_cluster()
         && !reply.since(begin).starts_with(b"-")

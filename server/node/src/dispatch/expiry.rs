@@ -7,8 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nuthatch_engine::Evicted;
-use nuthatch_engine::internal::Demand;
+use nuthatch_engine::{Demand, Evicted};
 use nuthatch_proto::ids::Timestamp;
 use tokio::time::{sleep_until, timeout_at};
 

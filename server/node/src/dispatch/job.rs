@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
-use nuthatch_engine::internal::KeysInUse;
+use nuthatch_engine::KeysInUse;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;

@@ -4,7 +4,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use nuthatch_budget::{RESERVED_FROM, Share};
-use nuthatch_engine::internal::{KeysProgress, OnBusy};
+use nuthatch_engine::{KeysProgress, OnBusy};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 

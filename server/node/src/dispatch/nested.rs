@@ -3,8 +3,7 @@
 //! Under a slot's lock the command asks for memory as it would alone, and fails if that is not free. Other clients wait for this request,
 //! so it cannot be deferred. Instead its thread unlocks the slots, which stay reserved, frees the memory and runs the command again.
 
-use nuthatch_engine::HeldBack;
-use nuthatch_engine::internal::{OnBusy, execute, execute_in};
+use nuthatch_engine::{HeldBack, OnBusy};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, keys,
 };
@@ -157,9 +156,9 @@ fn attempt(
             cx.keep_expired = keep_expired;
             cx.for_script = sender == Sender::Script;
             match transaction {
-                Some(transaction) => execute_in(transaction, &mut cx, db, command, args, reply),
+                Some(transaction) => transaction.run(&mut cx, db, command, args, reply),
                 None => {
-                    if execute(&node.engine, &mut cx, db, command, args, slot, reply).is_err() {
+                    if node.engine.execute(&mut cx, db, command, args, slot, reply).is_err() {
                         reply.error(&Redirect::TryAgain.to_string());
                     }
                 }

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use nuthatch_budget::{Demand, SHORT_REPLY};
 use nuthatch_cluster::forwarding::control;
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_engine::OnBusy;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 

@@ -11,8 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use nuthatch_budget::RESERVED_FROM;
-use nuthatch_engine::internal::{Documents, execute};
-use nuthatch_engine::{Conflict, Context, Engine, HeldBack};
+use nuthatch_engine::{Conflict, Context, Documents, Engine, HeldBack};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::{DataCommand, Flags};
 use nuthatch_proto::redirect::Redirect;
@@ -382,6 +381,7 @@ fn step(
 fn delete(engine: &Engine, cx: &mut Context<'_>, db: usize, key: &[u8]) -> Result<(), Halt> {
     let (args, mut unused) = (OwnedArgs::from_iter([b"UNLINK", key]), Vec::new());
     let reply = &mut ReplyWriter::new(&mut unused, Protocol::Resp2);
-    execute(engine, cx, db, DataCommand::Unlink, args.as_args(), Slot::of_key(key), reply)
+    engine
+        .execute(cx, db, DataCommand::Unlink, args.as_args(), Slot::of_key(key), reply)
         .map_err(|_| Halt::Reserved)
 }

@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use nuthatch_budget::SHORT_REPLY;
 use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, MemoryRules, Settings};
-use nuthatch_engine::internal::KeysInUse;
-use nuthatch_engine::{Chart, Context, Rng, Seat, SharedRequest, Stats};
+use nuthatch_engine::{Chart, Context, KeysInUse, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::{LogIndex, Timestamp};
 use nuthatch_proto::resp::Attachments;
 

@@ -26,8 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use nuthatch_budget::Account;
 use nuthatch_config::ReplicationSettings;
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::Unit;
+use nuthatch_engine::{Engine, Unit};
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 

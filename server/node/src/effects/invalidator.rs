@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nuthatch_engine::internal::Effect;
+use nuthatch_engine::Effect;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 

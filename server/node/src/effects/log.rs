@@ -31,8 +31,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use nuthatch_budget::Account;
 use nuthatch_cluster::standby::checkpoint::Table;
-use nuthatch_engine::internal::Padded;
-use nuthatch_engine::internal::record::{Group, Record};
+use nuthatch_engine::Padded;
+use nuthatch_engine::record::{Group, Record};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -373,7 +373,7 @@ impl EffectLog {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_engine::internal::Effect;
+    use nuthatch_engine::Effect;
 
     use super::*;
 
@@ -442,8 +442,7 @@ mod tests {
         let log = EffectLog::with_subscriber(recorder.clone());
         log.set_capacity(4 * LONG);
         let mut flush = Vec::new();
-        nuthatch_engine::internal::record::append(&mut flush, 0, Slot::of_key(b"a"), &Effect::FlushSlot)
-            .unwrap();
+        nuthatch_engine::record::append(&mut flush, 0, Slot::of_key(b"a"), &Effect::FlushSlot).unwrap();
         set(&log, b"a", b"1");
         log.extend(&flush);
         set(&log, b"b", &vec![2; LONG]);
@@ -459,8 +458,8 @@ mod tests {
     fn a_received_group_is_read_in_one_piece() {
         let (log, mut group, value) = (EffectLog::default(), Vec::new(), vec![0; CHUNK / 3]);
         for key in [b"a", b"b"] {
-            let set = nuthatch_engine::internal::Effect::Set { key, value: &value, deadline: None };
-            nuthatch_engine::internal::record::append(&mut group, 0, Slot::of_key(key), &set).unwrap();
+            let set = nuthatch_engine::Effect::Set { key, value: &value, deadline: None };
+            nuthatch_engine::record::append(&mut group, 0, Slot::of_key(key), &set).unwrap();
         }
         Group::wrap(&mut group);
         log.set_capacity(4 * CHUNK);
@@ -614,7 +613,7 @@ mod tests {
         let mut records = Vec::with_capacity(8 * LONG);
         for len in [LONG, CHUNK] {
             let set = Effect::Set { key: b"a", value: &vec![1; len], deadline: None };
-            nuthatch_engine::internal::record::append(&mut records, 0, Slot::of_key(b"a"), &set).unwrap();
+            nuthatch_engine::record::append(&mut records, 0, Slot::of_key(b"a"), &set).unwrap();
         }
         let replica = EffectLog::default();
         replica.set_capacity(8 * LONG);

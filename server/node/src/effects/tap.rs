@@ -13,7 +13,7 @@ mod receipts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use nuthatch_engine::internal::{Effect, EffectSink, Running, Unit};
+use nuthatch_engine::{Effect, EffectSink, Running, Unit};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -378,7 +378,6 @@ impl EffectSink for Tap {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_engine::internal::execute;
     use nuthatch_engine::{Context, Engine, EngineOptions, Rng, Stats};
     use nuthatch_proto::ids::Timestamp;
     use nuthatch_proto::internal::command_table::DataCommand;
@@ -441,11 +440,11 @@ mod tests {
         ] {
             let from = effects.log.end();
             let watched = Watched(&tap, Mutex::default());
-            let mut cx = Context::with_sink(Timestamp(1), &watched, &mut stats, &mut rng);
+            let mut cx = Context::new(Timestamp(1), &watched, &mut stats, &mut rng);
             let args: OwnedArgs = words.iter().collect();
             let mut reply = Vec::new();
             let mut reply = ReplyWriter::new(&mut reply, Protocol::Resp2);
-            let ran = execute(&engine, &mut cx, 0, command, args.as_args(), Slot::of_key(b"a"), &mut reply);
+            let ran = engine.execute(&mut cx, 0, command, args.as_args(), Slot::of_key(b"a"), &mut reply);
             assert_eq!(ran, Ok(()));
             let seen = watched.1.into_inner();
             assert!(seen.len() >= 2 && seen.iter().all(|end| *end == from), "{command:?}: {seen:?}");

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, TopologyChange, property};
-use nuthatch_engine::internal::record;
+use nuthatch_engine::record;
 use nuthatch_search::{Definitions, Edit, Error, Growth, Schema};
 
 use crate::cluster::control::MetadataHandle;

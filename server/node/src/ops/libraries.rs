@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::topology::{ClusterVersion, LibraryUpdate, Rejected, Topology, TopologyChange};
-use nuthatch_engine::internal::Unit;
-use nuthatch_engine::internal::record;
 use nuthatch_engine::libraries::{self, Conflicts, Edit, Libraries};
+use nuthatch_engine::{Unit, record};
 use nuthatch_lua::{LOAD_TIMEOUT, RELOAD_TIMEOUT, Update};
 use tokio::task::spawn_blocking;
 

@@ -12,8 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::Layout;
-use nuthatch_engine::RdbReader;
-use nuthatch_engine::internal::write_saved_key;
+use nuthatch_engine::{RdbReader, write_saved_key};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;

@@ -12,7 +12,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_engine::internal::JsonDialect;
+use nuthatch_engine::JsonDialect;
 use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_proto::resp::Decoder;
 use nuthatch_proto::slot::Slot;

@@ -18,9 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nuthatch_engine::internal::EffectSink;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Context, Engine, LoadError, Loaded, NoEffects, Rng, Stats, Wanted};
+use nuthatch_engine::{Context, EffectSink, Engine, LoadError, Loaded, NoEffects, Rng, Stats, Wanted};
 
 use super::Resigned;
 use super::framing::{Extent, NoData};

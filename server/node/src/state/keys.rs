@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nuthatch_engine::internal::KeysProgress;
+use nuthatch_engine::KeysProgress;
 
 use super::stepper::Stepper;
 

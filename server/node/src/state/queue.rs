@@ -2,7 +2,6 @@
 //!
 //! It runs nothing and answers nothing; `transaction` does.
 
-use nuthatch_engine::internal::add_places;
 use nuthatch_engine::{Engine, Places};
 use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
@@ -122,8 +121,7 @@ impl Queue {
         let mut places = Places::default();
         for queued in &self.commands {
             if let Handler::Data(command) = queued.spec.handler {
-                add_places(
-                    engine,
+                engine.add_places(
                     &mut places,
                     db,
                     command,
@@ -132,7 +130,7 @@ impl Queue {
                 );
             } else if let (Handler::Script(_), Some(slot)) = (queued.spec.handler, queued.slot) {
                 // It locks its keys itself, but could not wait in its midst for a slot that was shut just now.
-                add_places(engine, &mut places, db, DataCommand::Get, queued.args.as_args().skip(2), slot);
+                engine.add_places(&mut places, db, DataCommand::Get, queued.args.as_args().skip(2), slot);
             }
         }
         places
@@ -163,7 +161,7 @@ mod tests {
         queue.push(lookup(b"EVAL").expect("a command"), Some(slot), args.as_args());
         engine.set_gate(slot, Gate::Shut);
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::with_sink(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let mut cx = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
         assert_eq!(engine.begin(&mut cx, &queue.places(&engine, 0), None).err(), Some(Refused { slot }));
     }
 }

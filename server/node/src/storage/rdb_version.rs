@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use nuthatch_engine::internal::{RDB_MAGIC_LEN, later_rdb_version};
+use nuthatch_engine::{RDB_MAGIC_LEN, later_rdb_version};
 
 /// Passes an input through, and logs the warning once its first bytes have been read.
 pub(crate) struct VersionCheck<R> {

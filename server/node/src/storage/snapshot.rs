@@ -16,9 +16,8 @@ use std::time::Duration;
 
 use nuthatch_budget::{ProcessState, Share};
 use nuthatch_config::Settings;
-use nuthatch_engine::internal::INDEXES_FIELD;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Engine, Outline};
+use nuthatch_engine::{Engine, INDEXES_FIELD, Outline};
 use nuthatch_proto::REDIS_VERSION;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;

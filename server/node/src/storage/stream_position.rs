@@ -7,8 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use nuthatch_engine::internal::JsonDialect;
-use nuthatch_engine::{Outline, RdbReader, RdbWriter};
+use nuthatch_engine::{JsonDialect, Outline, RdbReader, RdbWriter};
 use nuthatch_storage::TempFile;
 
 use crate::effects::feed::backlog::Position;

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use nuthatch_budget::{DataState, UNLIMITED};
 use nuthatch_config::MemoryRules;
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::{Compressor, Demand, Pressure};
+use nuthatch_engine::{Compressor, Demand, Engine, Pressure};
 use parking_lot::Mutex;
 
 use super::memory::{self, BUDGET};

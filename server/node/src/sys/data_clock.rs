@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 
 use nuthatch_cluster::replication::shard_clock::ShardClock;
 use nuthatch_cluster::replication::timing::Time;
-use nuthatch_engine::internal::EffectSink;
-use nuthatch_engine::{Context, Rng, Stats, TimeShift};
+use nuthatch_engine::{Context, EffectSink, Rng, Stats, TimeShift};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_storage::ClockReading;
 use parking_lot::Mutex;
@@ -52,7 +51,7 @@ impl Offsets {
         stats: &'a mut Stats,
         rng: &'a mut Rng,
     ) -> Context<'a> {
-        let mut cx = Context::with_sink(self.data_time(steady), effects, stats, rng);
+        let mut cx = Context::new(self.data_time(steady), effects, stats, rng);
         cx.wall_offset = self.wall;
         cx
     }

@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 
 use nuthatch_budget::LARGE;
 use nuthatch_config::DefragSettings;
-use nuthatch_engine::internal::Compaction;
-use nuthatch_engine::{DefragCounts, Engine};
+use nuthatch_engine::{Compaction, DefragCounts, Engine};
 use nuthatch_slab::{Drain, Draining, SLAB};
 use parking_lot::Mutex;
 

@@ -58,7 +58,7 @@ pub const ALWAYS_MOVE: &str = "NUTHATCH_ALWAYS_MOVE";
 #[cfg(debug_assertions)]
 pub(crate) fn force_compression_if_set() {
     if std::env::var_os("NUTHATCH_ALWAYS_COMPRESS").is_some() {
-        nuthatch_engine::internal::force_compression();
+        nuthatch_engine::force_compression();
     }
 }
 
@@ -73,7 +73,7 @@ fn is_simulated() -> bool {
 #[cfg(debug_assertions)]
 pub(crate) fn enable_switch_points() {
     if is_simulated() {
-        nuthatch_engine::internal::switch_point::set_hook(|| _ = super::clock::monotonic());
+        nuthatch_engine::switch_point::set_hook(|| _ = super::clock::monotonic());
     }
 }
 

@@ -53,7 +53,7 @@ impl Process for Host {
     fn exempt(&self) -> u64 {
         let engine = nuthatch_engine::orphaned_bytes()
             + nuthatch_engine::snapshot_bytes()
-            + nuthatch_engine::internal::codec_bytes();
+            + nuthatch_engine::codec_bytes();
         engine as u64 + allocator::exempt_bytes()
     }
 

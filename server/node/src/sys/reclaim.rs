@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 use nuthatch_budget::{Event, Limits, ProcessState, Report, Share, UNLIMITED};
 use nuthatch_config::internal::{CgroupUsage, MemoryLimit, Reading};
 use nuthatch_config::{Config, MemoryRules, Settings, SystemMemory};
-use nuthatch_engine::internal::Compressor;
-use nuthatch_engine::{Among, Engine, Rng};
+use nuthatch_engine::{Among, Compressor, Engine, Rng};
 use parking_lot::Mutex;
 
 use super::defrag::{self, Pace, Scheduler};

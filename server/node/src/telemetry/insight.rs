@@ -2,9 +2,8 @@
 //!
 //! The threads that run commands replay its events between commands, so it needs no thread or timer of its own.
 
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::insight::Simulation;
-use nuthatch_engine::internal::{Eviction, Uses};
+use nuthatch_engine::insight::Simulation;
+use nuthatch_engine::{Engine, Eviction, Uses};
 use parking_lot::Mutex;
 
 use crate::sys::memory::BUDGET;

@@ -6,8 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 
-use nuthatch_engine::internal::Crc64;
-use nuthatch_engine::{BadPiece, Context, Loaded};
+use nuthatch_engine::{BadPiece, Context, Crc64, Loaded};
 
 use super::rounds::{self, TASK_LEN, Task};
 use super::{Counted, Loader, READ_BUFFER};

@@ -5,8 +5,8 @@
 use std::io::{Read, Seek};
 use std::ops::Range;
 
-use nuthatch_engine::internal::record::{Group, LIBRARY_SLOT, Record};
 use nuthatch_engine::libraries::Libraries;
+use nuthatch_engine::record::{Group, LIBRARY_SLOT, Record};
 use nuthatch_engine::{Divergence, Unapplied};
 
 use super::rounds::{self, TASK_LEN, Task};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use nuthatch_engine::internal::Crc64;
+use nuthatch_engine::Crc64;
 
 use super::{BLOCK_LEN, SnapshotWriter};
 

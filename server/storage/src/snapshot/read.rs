@@ -4,7 +4,7 @@
 
 use std::io::{self, Read};
 
-use nuthatch_engine::internal::Crc64;
+use nuthatch_engine::Crc64;
 use nuthatch_engine::libraries::Libraries;
 
 use super::{

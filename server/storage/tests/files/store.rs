@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use nuthatch_engine::effect::record;
 use nuthatch_engine::{
-    Context, Effect, EffectSink, Engine, EngineOptions, Rng, SlotDigest, SnapshotSink, Stats,
+    Context, Effect, EffectSink, Engine, EngineOptions, Rng, SlotDigest, SnapshotSink, Stats, record,
 };
-use nuthatch_proto::command_table::{self, Handler};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::internal::command_table::{self, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

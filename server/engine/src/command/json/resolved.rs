@@ -20,7 +20,7 @@ pub(super) fn has_path(location: &Location) -> bool {
 pub(super) fn send_value(cx: &Context<'_>, key: &[u8], path: &[u8], value: Value<'_>, event: Event) {
     let mut text = Vec::new();
     value.print(|bytes| text.extend_from_slice(bytes));
-    cx.sink().replicate_as(&[
+    cx.sink.replicate_as(&[
         if let Event::MSet = event { b"JSON.MSET" } else { b"JSON.SET" },
         key,
         path,
@@ -53,11 +53,11 @@ pub(super) fn send(
     // The client's command gives the replica's subscribers the same event.
     let repeat = |first_operand| {
         let words = [call.args.at(0), key, &path].into_iter().chain(call.args.iter().skip(first_operand));
-        cx.sink().replicate_as(&Vec::from_iter(words));
+        cx.sink.replicate_as(&Vec::from_iter(words));
     };
     match (event, &change.operation) {
         (Event::Del | Event::Merge, _) if is_emptied => send_value(cx, key, b"$", document.root(), event),
-        (_, Operation::Remove) => cx.sink().replicate_as(&[b"JSON.DEL", key, &path]),
+        (_, Operation::Remove) => cx.sink.replicate_as(&[b"JSON.DEL", key, &path]),
         (Event::Del, Operation::Cut(ranges)) => send_cut(cx, key, &path, ranges),
         (Event::Toggle | Event::NumIncrBy | Event::NumMultBy, _) if !call.sends_results.get() => repeat(3),
         (Event::Clear, _) if !is_element(change) => repeat(3),
@@ -76,6 +76,6 @@ fn send_cut(cx: &Context<'_>, key: &[u8], array: &[u8], ranges: &[Range<usize>])
     while indexes.peek().is_some() {
         let list = Vec::from_iter(indexes.by_ref().take(INDEXES_PER_COMMAND).map(|index| index.to_string()))
             .join(",");
-        cx.sink().replicate_as(&[b"JSON.DEL", key, &[array, b"[", list.as_bytes(), b"]"].concat()]);
+        cx.sink.replicate_as(&[b"JSON.DEL", key, &[array, b"[", list.as_bytes(), b"]"].concat()]);
     }
 }

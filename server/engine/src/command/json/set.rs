@@ -212,7 +212,7 @@ pub(crate) fn delete(
         count
     } else if slots.look_module::<Document>(cx, key)?.is_some() {
         if call.is_followed && !call.is_portable.get() {
-            cx.sink().replicate_as(&[b"JSON.DEL", key]);
+            cx.sink.replicate_as(&[b"JSON.DEL", key]);
         }
         slots.delete(cx, key);
         slots.notify(cx, Classes::MODULE, Event::Del.name(), key);

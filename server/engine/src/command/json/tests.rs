@@ -1,12 +1,13 @@
 //! The JSON commands: replies recorded from Redis, overlapping matches, limits and effects.
 
+use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
+use nuthatch_proto::slot::Slot;
 
 use super::trial;
-use crate::internal::{JsonDialect, execute};
 use crate::testing::{Bench, row};
-use crate::{Classes, ModuleTuning, aof};
+use crate::{Classes, Effect, EffectSink, JsonDialect, ModuleTuning, aof};
 
 fn with(document: &str) -> Bench {
     let mut bench = Bench::new();
@@ -205,7 +206,7 @@ fn a_refused_command_builds_no_large_reply() {
             assert!(bytes < 2 * trial::MAX_BYTES);
             true
         });
-        execute(engine, &mut cx, 0, handler, args.as_args(), slot, &mut reply).unwrap();
+        engine.execute(&mut cx, 0, handler, args.as_args(), slot, &mut reply).unwrap();
         assert!(out.starts_with(b"-ERR JSON command exceeds the work limit"), "{command:.20}");
     }
 }
@@ -221,4 +222,31 @@ fn results_beyond_the_trial_are_whole() {
     assert!(bench.run("JSON.ARRPOP k $[0,0,0,0,0]") == format!("[{}]", all.join(" ")));
     with(&format!("[{}2]", "1,".repeat(40_000)))
         .check_all(&[("JSON.DEL k $[:-1]", ":40000"), ("JSON.GET k", "[2]")]);
+}
+
+#[test]
+fn a_sink_that_reads_no_values_gets_only_the_key() {
+    #[derive(Default)]
+    struct KeysOnly(parking_lot::Mutex<Vec<bool>>);
+
+    impl EffectSink for KeysOnly {
+        fn emit(&self, _: usize, _: Slot, effect: &Effect<'_>) {
+            self.0.lock().push(effect.lacks_value());
+        }
+
+        fn reads_values(&self) -> bool {
+            false
+        }
+    }
+
+    let mut bench = Bench::new();
+    bench.check("JSON.SET j $ 1", "+OK");
+    let sink = KeysOnly::default();
+    let (engine, mut cx) = bench.parts();
+    cx.sink = &sink;
+    let args: OwnedArgs = ["COPY", "j", "{j}2"].iter().collect();
+    let mut out = Vec::new();
+    let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
+    engine.execute(&mut cx, 0, DataCommand::Copy, args.as_args(), Slot::of_key(b"j"), &mut reply).unwrap();
+    assert_eq!(*sink.0.lock(), [true]);
 }

@@ -14,7 +14,7 @@ type Record = SmallVec<[u8; 256]>;
 
 #[inline]
 fn encode(cx: &Context<'_>, change: &Change<'_>, event: Option<Event>, record: &mut Record) {
-    if cx.sink().reads_values() {
+    if cx.sink.reads_values() {
         change.encode(event, |bytes| record.extend_from_slice(bytes));
     }
 }

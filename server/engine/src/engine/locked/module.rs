@@ -27,7 +27,7 @@ pub(super) fn emit_whole(
     module: &Module,
     deadline: Option<Timestamp>,
 ) {
-    let bytes = if cx.sink().reads_values() { rdb::module::encode(module) } else { Vec::new() };
+    let bytes = if cx.sink.reads_values() { rdb::module::encode(module) } else { Vec::new() };
     place.emit(cx, Effect::SetModule { key, bytes: &bytes });
     if deadline.is_some() {
         place.emit(cx, Effect::Deadline { key, deadline });

@@ -14,13 +14,13 @@ use crate::Rng;
 use crate::SlotDigest;
 use crate::Tuning;
 use crate::base::work;
-use crate::execute::waiting::{Wait, execute_or_wait};
+use crate::execute::waiting::Wait;
 use crate::store::slot::Place;
 use crate::store::waiter::{Mailbox, Outcome};
 use crate::testing::row;
 use crate::transfer::apply::tests::commands::{self, Command, DATABASES, Swarm, TAGS};
 use crate::transfer::apply::tests::{Node, Nothing, Pair};
-use crate::upkeep::eviction::{Among, Eviction, First, evict};
+use crate::upkeep::eviction::{Among, Eviction, First};
 use crate::value::Limits;
 
 #[derive(Default)]
@@ -198,7 +198,7 @@ fn block(pair: &mut Pair, blocked: &str) -> Wait {
     let wait = pair.primary.with(&Nothing, pair.now, |engine, cx| {
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-        execute_or_wait(engine, cx, 0, (command, words.as_args(), slot), Arc::new(Unread), &mut reply)
+        engine.execute_or_wait(cx, 0, (command, words.as_args(), slot), Arc::new(Unread), &mut reply)
     });
     wait.expect("gates are open").expect("it waits")
 }
@@ -243,7 +243,7 @@ fn so_do_removals_of_large_values_and_new_keys_in_their_place() {
 fn evict_one(pair: &mut Pair) {
     let eviction = Eviction { among: Among::All, first: First::Any, samples: 5 };
     pair.primary
-        .with(&pair.log, pair.now, |engine, cx| evict(engine, cx, eviction, &mut crate::Chart::default()));
+        .with(&pair.log, pair.now, |engine, cx| engine.evict(cx, eviction, &mut crate::Chart::default()));
 }
 
 #[test]

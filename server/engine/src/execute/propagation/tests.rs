@@ -9,17 +9,9 @@ use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use proptest::prelude::*;
 
-use crate::Context;
-use crate::Places;
-use crate::Rng;
-use crate::Stats;
 use crate::format::rdb::Version;
-use crate::internal::EffectSink;
-use crate::internal::JsonDialect;
-use crate::internal::Running;
-use crate::internal::Unit;
-use crate::internal::{Effect, add_places, execute, execute_in, execute_keyspace};
 use crate::testing::{Bench, printed, row};
+use crate::{Context, Effect, EffectSink, JsonDialect, Places, Rng, Running, Stats, Unit};
 
 const NOW: u64 = 1_000_000;
 
@@ -81,7 +73,7 @@ impl Primary {
 
     fn with<R>(&mut self, work: impl FnOnce(&crate::Engine, &mut Context<'_>) -> R) -> R {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
-        let mut cx = Context::with_sink(Timestamp(self.bench.now), &self.stream, &mut stats, &mut rng);
+        let mut cx = Context::new(Timestamp(self.bench.now), &self.stream, &mut stats, &mut rng);
         work(&self.bench.engine, &mut cx)
     }
 
@@ -95,11 +87,11 @@ impl Primary {
         let spec = nuthatch_proto::internal::command_table::lookup(args.as_args().at(0)).expect("a command");
         self.with(|engine, cx| match spec.handler {
             Handler::Keyspace(command) => {
-                execute_keyspace(engine, cx, db, command, args.as_args(), &mut reply)
+                engine.execute_keyspace(cx, db, command, args.as_args(), &mut reply)
             }
             Handler::Data(_) => {
                 let (command, slot) = row(args.as_args());
-                execute(engine, cx, db, command, args.as_args(), slot, &mut reply).expect("gates are open");
+                engine.execute(cx, db, command, args.as_args(), slot, &mut reply).expect("gates are open");
             }
             Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Container => {
                 panic!("not the engine's")
@@ -202,11 +194,11 @@ fn restored(version: Version) -> String {
     );
     let words: [&[u8]; 4] = [b"RESTORE", b"a", b"500", &payload];
     let args: OwnedArgs = words.iter().collect();
-    cx.sink = Some(&primary.stream);
+    cx.sink = &primary.stream;
     let (command, slot) = row(args.as_args());
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-    execute(engine, &mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
+    engine.execute(&mut cx, 0, command, args.as_args(), slot, &mut reply).expect("gates are open");
     drop(cx);
     primary.written()
 }
@@ -230,14 +222,14 @@ fn a_transaction_is_one_unit_unless_it_changes_one_thing() {
             let mut places = Places::default();
             for args in &all {
                 let (command, slot) = row(args.as_args());
-                add_places(engine, &mut places, 0, command, args.as_args(), slot);
+                engine.add_places(&mut places, 0, command, args.as_args(), slot);
             }
             let begun = engine.begin(cx, &places, None).expect("gates are open");
             let mut transaction = begun.expect("nothing is watched");
             let mut out = Vec::new();
             for args in &all {
                 let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-                execute_in(&mut transaction, cx, 0, row(args.as_args()).0, args.as_args(), &mut reply);
+                transaction.run(cx, 0, row(args.as_args()).0, args.as_args(), &mut reply);
             }
             transaction.end(cx);
         });

@@ -11,7 +11,6 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::internal::{add_places, execute, execute_in};
 use crate::testing::{Bench, printed, row};
 use crate::{EngineOptions, HeldBack, NoEffects, Places, Rng, Stats};
 
@@ -70,7 +69,7 @@ fn try_to_wait(bench: &mut Bench, command: &str) -> Result<Client, String> {
     let mut reply = ReplyWriter::new(&mut out, protocol);
     let call = (handler, words.as_args(), slot);
     let mailbox: Arc<dyn Mailbox> = letterbox.clone();
-    match execute_or_wait(engine, &mut cx, db, call, mailbox, &mut reply).expect("gates are open") {
+    match engine.execute_or_wait(&mut cx, db, call, mailbox, &mut reply).expect("gates are open") {
         Some(wait) => {
             assert!(out.is_empty(), "a command that waits has no reply yet");
             Ok(Client { letterbox, received, wait })
@@ -308,19 +307,19 @@ fn transactions(blocked: &str, commands: &[&str]) -> [Client; 2] {
         if locked {
             let mut places = Places::default();
             for ((command, slot), args) in &rows {
-                add_places(engine, &mut places, 0, *command, *args, *slot);
+                engine.add_places(&mut places, 0, *command, *args, *slot);
             }
             let begun = engine.begin(&mut cx, &places, None).expect("gates are open");
             let mut transaction = begun.expect("nothing is watched");
             for ((command, _), args) in &rows {
-                execute_in(&mut transaction, &mut cx, 0, *command, *args, &mut reply);
+                transaction.run(&mut cx, 0, *command, *args, &mut reply);
             }
             transaction.end(&mut cx);
         } else {
             let held = HeldBack::default();
             cx.hold_back(Some(&held));
             for ((command, slot), args) in &rows {
-                execute(engine, &mut cx, 0, *command, *args, *slot, &mut reply).expect("gates are open");
+                engine.execute(&mut cx, 0, *command, *args, *slot, &mut reply).expect("gates are open");
             }
             drop(cx);
             let (engine, mut cx) = bench.parts();
@@ -470,12 +469,12 @@ impl<'e> Racer<'e> {
         let words: OwnedArgs = command.split(' ').collect();
         let (handler, slot) = row(words.as_args());
         let impatient = self.rng.below(3) == 0;
-        let mut cx = Context::with_sink(Timestamp(1), &NoEffects, &mut self.stats, &mut self.rng);
+        let mut cx = Context::new(Timestamp(1), &NoEffects, &mut self.stats, &mut self.rng);
         let (mailbox, received) = letterbox();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let call = (handler, words.as_args(), slot);
-        let waits = execute_or_wait(self.engine, &mut cx, 0, call, mailbox, &mut reply);
+        let waits = self.engine.execute_or_wait(&mut cx, 0, call, mailbox, &mut reply);
         let Some(wait) = waits.expect("gates are open") else { return Some(printed(&out)) };
         if impatient {
             std::thread::yield_now();

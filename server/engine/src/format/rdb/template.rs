@@ -146,7 +146,7 @@ mod tests {
         let bench = Bench::new();
         let (mut stats, mut rng) = (crate::Stats::default(), crate::Rng::new(0));
         let now = nuthatch_proto::ids::Timestamp(0);
-        let mut cx = crate::Context::with_sink(now, &crate::NoEffects, &mut stats, &mut rng);
+        let mut cx = crate::Context::new(now, &crate::NoEffects, &mut stats, &mut rng);
         bench.engine.load(&mut cx, file).map_err(|error| error.to_string())?;
         Ok(bench)
     }

@@ -3,7 +3,7 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::{KIND_BITS, RECORD_MAX, RESERVED_OFFSETS, VERSION, WHOLE_MODULE, kind};
+use super::{KIND_BITS, RECORD_MAX, VERSION, WHOLE_MODULE, kind};
 use crate::base::End;
 use crate::store::effect::{Effect, Indexes};
 use crate::store::slot::Place;
@@ -263,7 +263,8 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
             let key = key()?;
             let offset = fields.count("offset")?;
             let bytes = fields.bytes("value")?;
-            if RESERVED_OFFSETS.contains(&offset) {
+            // No allocation is that large.
+            if isize::try_from(offset).is_err() {
                 return Err(Malformed::Value("offset"));
             }
             Effect::SetRange { key, offset, bytes }
@@ -319,7 +320,7 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
 }
 
 /// The effect that a module record with that subkind holds.
-pub(crate) fn module_effect<'a>(key: &'a [u8], subkind: u8, bytes: &'a [u8]) -> Effect<'a> {
+pub(super) fn module_effect<'a>(key: &'a [u8], subkind: u8, bytes: &'a [u8]) -> Effect<'a> {
     match subkind {
         WHOLE_MODULE => Effect::SetModule { key, bytes },
         kind => Effect::ChangeModule { key, kind, bytes },

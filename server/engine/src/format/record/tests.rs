@@ -78,7 +78,7 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
     let end = if *first { End::Left } else { End::Right };
     Some(match kind {
         0 => Effect::Set { key, value, deadline },
-        1 => Effect::SetRange { key, offset: count, bytes: value },
+        1 => Effect::SetRange { key, offset: count.min(isize::MAX as usize), bytes: value },
         2 => Effect::SetObject { key, object, deadline },
         3 => Effect::Delete { key },
         4 => Effect::Expire { key },
@@ -101,7 +101,7 @@ fn effect(kind: u8, parts: &Parts) -> Option<Effect<'_>> {
         23 => Effect::Stream { key, change: stream_change(parts) },
         24 => Effect::Rename { key, to: key },
         25 => Effect::Reserve { key, capacity: count },
-        29 => super::module_effect(key, count as u8, value),
+        29 => super::read::module_effect(key, count as u8, value),
         _ => return None,
     })
 }
@@ -211,6 +211,8 @@ fn what_is_wrong_is_named() {
     check(&[0x2B, 0, low, high, 1, b'k', 2, 1], Malformed::Value("end of the list"));
     let nan = [&[0x31, 0, low, high, 1, b'k', 1, b'm'][..], &f64::NAN.to_le_bytes()].concat();
     check(&nan, Malformed::Value("score"));
+    let beyond = Effect::SetRange { key: b"k", offset: isize::MAX as usize + 1, bytes: b"" };
+    check(body(&appended(0, Slot::of_key(b"k"), beyond)), Malformed::Value("offset"));
     let endless = [0xFF; 12];
     assert_eq!(Record::read(&endless).expect_err("no number"), Malformed::Value("length"));
     let mut room = [0; 10];

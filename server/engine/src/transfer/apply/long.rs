@@ -107,7 +107,7 @@ mod tests {
                         engine.digest_slot(slot, || ()),
                     );
                     let (engine, mut cx) = plain.parts();
-                    let applied = crate::internal::apply_record(engine, &mut cx, &record).is_ok();
+                    let applied = engine.apply_record(&mut cx, &record).is_ok();
                     assert_eq!(adopted, (applied, engine.digest_slot(slot, || ())), "after {before}");
                 }
             }

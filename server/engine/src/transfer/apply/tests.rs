@@ -16,29 +16,14 @@ use proptest::prelude::*;
 
 use self::commands::{Command, DATABASES, Swarm, TAGS};
 use super::{Divergence, Unapplied};
-use crate::Among;
-use crate::Chart;
-use crate::Context;
-use crate::DatabaseStats;
-use crate::Engine;
-use crate::Evicted;
-use crate::Eviction;
-use crate::First;
-use crate::Mailbox;
-use crate::NoEffects;
-use crate::Outcome;
-use crate::Places;
-use crate::Rng;
-use crate::SlotCopy;
-use crate::Stats;
-use crate::Tuning;
-use crate::Wait;
 use crate::format::record::{Malformed, Record, append};
-use crate::internal::EffectSink;
-use crate::internal::{Effect, add_places, execute, execute_in, execute_keyspace, execute_or_wait};
 use crate::store::slot::Place;
 use crate::testing::{printed, row};
 use crate::value::Limits;
+use crate::{
+    Among, Chart, Context, DatabaseStats, Effect, EffectSink, Engine, Evicted, Eviction, First, Mailbox,
+    NoEffects, Outcome, Places, Rng, SlotCopy, Stats, Tuning, Wait,
+};
 
 /// A primary's log.
 #[derive(Default)]
@@ -105,7 +90,7 @@ impl Node {
         now: u64,
         work: impl FnOnce(&Engine, &mut Context<'_>) -> R,
     ) -> R {
-        work(&self.engine, &mut Context::with_sink(Timestamp(now), effects, &mut self.stats, &mut self.rng))
+        work(&self.engine, &mut Context::new(Timestamp(now), effects, &mut self.stats, &mut self.rng))
     }
 
     pub(crate) fn run(
@@ -121,17 +106,18 @@ impl Node {
         let spec = commands::row(words).expect("a command");
         let wait = self.with(effects, now, |engine, cx| match spec.handler {
             Handler::Keyspace(command) => {
-                execute_keyspace(engine, cx, db, command, args, &mut reply);
+                engine.execute_keyspace(cx, db, command, args, &mut reply);
                 None
             }
             Handler::Data(_) | Handler::Container => {
                 let (command, slot) = row(args);
                 if spec.flags.contains(nuthatch_proto::internal::command_table::Flags::BLOCKING) {
                     let asked = (command, args, slot);
-                    execute_or_wait(engine, cx, db, asked, Arc::new(Silent), &mut reply)
+                    engine
+                        .execute_or_wait(cx, db, asked, Arc::new(Silent), &mut reply)
                         .expect("gates are open")
                 } else {
-                    execute(engine, cx, db, command, args, slot, &mut reply).expect("gates are open");
+                    engine.execute(cx, db, command, args, slot, &mut reply).expect("gates are open");
                     None
                 }
             }
@@ -223,7 +209,7 @@ impl Pair {
             let mut places = Places::default();
             for words in &all {
                 let (command, slot) = row(words.as_args());
-                add_places(engine, &mut places, db, command, words.as_args(), slot);
+                engine.add_places(&mut places, db, command, words.as_args(), slot);
             }
             let begun = engine.begin(cx, &places, None).expect("gates are open");
             let mut transaction = begun.expect("nothing is watched");
@@ -231,7 +217,7 @@ impl Pair {
                 let (command, _) = row(words.as_args());
                 let mut out = Vec::new();
                 let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-                execute_in(&mut transaction, cx, db, command, words.as_args(), &mut reply);
+                transaction.run(cx, db, command, words.as_args(), &mut reply);
             }
             transaction.end(cx);
         });
@@ -245,7 +231,7 @@ impl Pair {
             let offset = self.applied + at;
             if self.copied.get(&record.slot).is_none_or(|&from| offset >= from) {
                 let applied =
-                    self.copy.with(&Nothing, self.now, |engine, cx| super::apply_record(engine, cx, &record));
+                    self.copy.with(&Nothing, self.now, |engine, cx| engine.apply_record(cx, &record));
                 assert_eq!(applied, Ok(()), "{record:?} after {:#?}", self.history);
             }
             at += taken;
@@ -472,7 +458,11 @@ fn an_effect_that_does_not_fit_is_told() {
     check("HSET k f 1", Effect::HashDeadline { key, field, deadline: far }, Divergence::BadValue);
     check("HSET k f 1", Effect::HashExpire { key, field }, Divergence::NoDeadline);
     check("SET k 1", Effect::Expire { key }, Divergence::NoDeadline);
-    check("SET k 1", Effect::SetRange { key, offset: usize::MAX, bytes: element }, Divergence::BadValue);
+    check(
+        "SET k 1",
+        Effect::SetRange { key, offset: isize::MAX as usize, bytes: element },
+        Divergence::BadValue,
+    );
     check("SET k 1", Effect::SetRange { key, offset: 1 << 40, bytes: element }, Divergence::BadValue);
     check("SET k 1", Effect::SwapSlot { with: 0 }, Divergence::NoDatabase(0));
     check("SET k 1", Effect::SwapSlot { with: DATABASES }, Divergence::NoDatabase(DATABASES));

@@ -5,7 +5,7 @@ use nuthatch_proto::slot::Slot;
 use super::*;
 use crate::store::tuning::Uses;
 use crate::testing::Bench;
-use crate::upkeep::eviction::{Chart, Evicted, First, evict};
+use crate::upkeep::eviction::{Chart, Evicted, First};
 
 const BYTES: usize = 300 << 10;
 const LRU: Eviction = Eviction { among: Among::All, first: First::LeastRecent, samples: 5 };
@@ -51,7 +51,7 @@ impl Cache {
         let reply = self.bench.run(line);
         while self.memory().used > self.limit {
             let (engine, mut cx) = self.bench.parts();
-            assert_eq!(evict(engine, &mut cx, self.eviction, &mut self.chart), Evicted::Key);
+            assert_eq!(engine.evict(&mut cx, self.eviction, &mut self.chart), Evicted::Key);
         }
         if Simulation::is_due(&self.bench.engine) {
             let used = self.memory().used;

@@ -1,14 +1,16 @@
 //! Finds the keys that the simulation starts with, the names that patterns are learned from, and the sizes of all keys.
 
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
 use super::NameLog;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::entry::Entry;
-use crate::store::slot::SlotData;
+use crate::store::slot::{Hashed, Place, SlotData};
 use crate::store::table::CURSOR_BITS;
 use crate::store::trace::KeyId;
+use crate::store::tuning::Uses;
 
 /// A key as a scan sees it.
 #[derive(Debug, Clone, Copy)]
@@ -86,5 +88,13 @@ impl Engine {
             });
         }
         cursor
+    }
+
+    /// When a key was last used. Unlike `now` less its idle time, it stays the same until the next use.
+    pub fn last_use(&self, db: usize, key: &[u8], now: Timestamp) -> Option<Timestamp> {
+        let hasher = self.hash();
+        let slot = self.slot(Place { db, slot: Slot::of_key(key) }).lock();
+        let entry = slot.get(Hashed { bytes: key, hash: hasher.of(key), hasher })?;
+        (hasher.uses(db) == Uses::Time).then(|| hasher.usage(db, entry, Uses::Time, now).last_use(now))
     }
 }

@@ -6,7 +6,7 @@
 //! Source: what redis-cli 7.0.15 sends, and which replies it looks at.
 
 use nuthatch_cluster::topology::{NodeState, SlotRange, TopologyChange};
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_engine::OnBusy;
 use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use nuthatch_cluster::views;
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_engine::OnBusy;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::{SECTIONS, Source, page};

@@ -1,6 +1,6 @@
 //! `INFO insight`: this node's curve and the causes of its misses. It has no key patterns, because any user may read INFO.
 
-use nuthatch_engine::internal::insight::CAUSES;
+use nuthatch_engine::insight::CAUSES;
 
 use super::{Page, Source};
 use crate::ops::inspect::insight::{self, Curve};

@@ -313,7 +313,7 @@ fn sweep(engine: &Engine, departures: &Departures, reclaimer: &Reclaimer<Removed
     debug_assert!(!engine.is_open(slot), "a slot is discarded only behind a shut gate");
     departures.begin(engine, slot);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-    let mut context = Context::with_sink(clock::now(), departures, &mut stats, &mut rng);
+    let mut context = Context::new(clock::now(), departures, &mut stats, &mut rng);
     for db in engine.used_databases() {
         if let Some(removed) = engine.flush_slot(&mut context, db, slot) {
             tracing::debug!(%slot, keys = removed.keys(), "Deleted the keys of a slot that another node now owns");
@@ -327,7 +327,6 @@ pub(super) mod tests {
     use nuthatch_cluster::topology::{
         Address, Grant, GroupId, Joiner, ProcessId, Role, StorageId, TopologyChange,
     };
-    use nuthatch_engine::internal::execute;
     use nuthatch_engine::{EngineOptions, NoEffects};
     use nuthatch_proto::ids::LogIndex;
     use nuthatch_proto::internal::command_table::DataCommand;
@@ -370,14 +369,14 @@ pub(super) mod tests {
 
     pub(super) fn fill(engine: &Engine) {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut context = Context::with_sink(clock::now(), &NoEffects, &mut stats, &mut rng);
+        let mut context = Context::new(clock::now(), &NoEffects, &mut stats, &mut rng);
         for number in 0..KEYS {
             let key = format!("{{t}}{number}");
             let args = OwnedArgs::from_iter([&b"SET"[..], key.as_bytes(), b"v"]);
             let mut out = Vec::new();
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
             let slot = Slot::of_key(key.as_bytes());
-            let done = execute(engine, &mut context, 0, DataCommand::Set, args.as_args(), slot, &mut reply);
+            let done = engine.execute(&mut context, 0, DataCommand::Set, args.as_args(), slot, &mut reply);
             assert_eq!((done, &out[..]), (Ok(()), &b"+OK\r\n"[..]));
         }
     }

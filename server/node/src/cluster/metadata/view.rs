@@ -14,7 +14,7 @@ use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{
     ClusterVersion, Node, Ports, ProcessId, Profile, RaftId, Role, Shard, SlotRange, StorageId, Topology,
 };
-use nuthatch_engine::internal::switch_point;
+use nuthatch_engine::switch_point;
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;

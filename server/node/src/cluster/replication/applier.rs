@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_engine::internal::record::{Group, Record};
+use nuthatch_engine::record::{Group, Record};
 use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats, Unapplied};
 use nuthatch_proto::ids::ReplicationOffset;
 use parking_lot::{Condvar, Mutex};
@@ -321,7 +321,7 @@ impl Target {
         apply: impl FnOnce(&mut Context<'_>) -> Result<usize, Unapplied>,
     ) -> Result<usize, Unapplied> {
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let cx = Context::with_sink(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
+        let cx = Context::new(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
         let applied = apply(&mut cx.with_notices(&*self.pubsub, self.pubsub.classes()))?;
         self.effects.log.extend_shared(&records.slice(..applied));
         Ok(applied)
@@ -444,9 +444,8 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_engine::EngineOptions;
-    use nuthatch_engine::internal::Effect;
-    use nuthatch_engine::internal::record::append;
+    use nuthatch_engine::record::append;
+    use nuthatch_engine::{Effect, EngineOptions};
     use nuthatch_proto::slot::Slot;
 
     use super::*;

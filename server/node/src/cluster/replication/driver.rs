@@ -729,7 +729,7 @@ impl Core {
         self.effects.log.clear_checkpoints();
         if std::mem::take(&mut self.copied) {
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-            let mut cx = Context::with_sink(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
+            let mut cx = Context::new(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
             for slot in Slot::all() {
                 let _turn = self.seat.turn();
                 self.engine.clear_slot(&mut cx, slot);

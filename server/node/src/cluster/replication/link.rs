@@ -22,7 +22,7 @@ use bytes::Bytes;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
-use nuthatch_engine::internal::record::Record;
+use nuthatch_engine::record::Record;
 use nuthatch_engine::{BadPiece, Context, Engine, SlotCopy, TimeShift, Unapplied};
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
 use nuthatch_proto::internal::rpc::primary_frame::Frame;

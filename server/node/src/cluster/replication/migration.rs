@@ -337,7 +337,7 @@ impl Core {
         };
         let departures = Departures::new(Arc::clone(&self.effects));
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let mut cx = Context::with_sink(self.effects.clock.now(), &departures, &mut stats, &mut rng);
+        let mut cx = Context::new(self.effects.clock.now(), &departures, &mut stats, &mut rng);
         let mut is_done = true;
         for slot in slots {
             let has_keys = self.engine.count_slot(slot, || ()).0 > 0;

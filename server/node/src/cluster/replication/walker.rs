@@ -16,8 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::topology::AbortReason;
-use nuthatch_engine::effect::record::shift_times;
-use nuthatch_engine::internal::record::{Group, Record};
+use nuthatch_engine::record::{Group, Record, shift_times};
 use nuthatch_engine::{Engine, Seat, Sum, TimeShift};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;

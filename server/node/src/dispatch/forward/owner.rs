@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
-use nuthatch_engine::internal::OnBusy;
+use nuthatch_engine::OnBusy;
 use nuthatch_lua::{Digest, Retention, Source};
 use nuthatch_proto::internal::command_table::{
     CommandSpec, Handler, KeyspaceCommand, NodeCommand, Routing, Targets,

@@ -1,6 +1,5 @@
 //! Reserves slots for a script's commands.
 
-use nuthatch_engine::internal::reserve_for;
 use nuthatch_proto::internal::command_table::{Flags, Handler};
 
 use crate::dispatch::command::{Caller, Command};
@@ -21,7 +20,7 @@ pub(super) fn reserve(
     let reserved = match spec.handler {
         _ if caller.isolation != Isolation::Reservation => Ok(()),
         Handler::Data(command) => {
-            reserve_for(&node.engine, caller.reservation, session.db, (command, args, slot))
+            node.engine.reserve_for(caller.reservation, session.db, (command, args, slot))
         }
         Handler::Keyspace(_) => node.engine.reserve_all(caller.reservation).map(|()| {
             // No gate shuts from here on.

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use nuthatch_engine::internal::JsonDialect;
+use nuthatch_engine::JsonDialect;
 use nuthatch_proto::ids::ReplicationOffset;
 
 use crate::effects::log::Found;

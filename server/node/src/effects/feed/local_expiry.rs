@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use nuthatch_engine::internal::Effect;
 use nuthatch_engine::value::Object;
-use nuthatch_engine::{Context, Engine};
+use nuthatch_engine::{Context, Effect, Engine};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::JsonDialect;
+use nuthatch_engine::{Engine, JsonDialect};
 
 use super::backlog::{Position, Status};
 use super::{FOLLOWED, Feed, Follower, Place, RELAYED, REPLICA, Stream};

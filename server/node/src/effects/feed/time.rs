@@ -4,8 +4,7 @@
 //! PING, with any correction at its place in the stream. Another replica cannot move the expiry times that it has, so a
 //! correction makes it resync fully.
 
-use nuthatch_engine::TimeShift;
-use nuthatch_engine::internal::Unit;
+use nuthatch_engine::{TimeShift, Unit};
 use nuthatch_proto::ids::Timestamp;
 
 use super::{Feed, Follower, Stream};

@@ -7,7 +7,7 @@ use std::io;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use nuthatch_cluster::standby::checkpoint::{Note, Table};
-use nuthatch_engine::effect::record::Group;
+use nuthatch_engine::record::Group;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use prost::Message;

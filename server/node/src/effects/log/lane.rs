@@ -14,9 +14,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use nuthatch_engine::internal::Effect;
-use nuthatch_engine::internal::record;
-use nuthatch_engine::prefetch_value;
+use nuthatch_engine::{Effect, prefetch_value, record};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, MutexGuard};
@@ -339,7 +337,7 @@ impl EffectLog {
 mod tests {
     use std::collections::HashMap;
 
-    use nuthatch_engine::internal::record::Record;
+    use nuthatch_engine::record::Record;
 
     use super::*;
     use crate::effects::log::Found;

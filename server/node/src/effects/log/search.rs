@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nuthatch_cluster::forwarding::receipts::{Findings, Receipt};
 use nuthatch_engine::Engine;
-use nuthatch_engine::internal::record::{Group, Record};
+use nuthatch_engine::record::{Group, Record};
 use nuthatch_proto::ids::ReplicationOffset;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;

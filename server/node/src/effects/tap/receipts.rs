@@ -95,7 +95,7 @@ impl Tap {
 mod tests {
     use std::sync::Arc;
 
-    use nuthatch_engine::internal::{Effect, EffectSink, record};
+    use nuthatch_engine::{Effect, EffectSink, record};
     use nuthatch_proto::slot::Slot;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! The metrics of the simulation of other sizes, and of the groups that `key-groups` names.
 
-use nuthatch_engine::internal::insight::{CAUSES, FACTORS};
+use nuthatch_engine::insight::{CAUSES, FACTORS};
 use nuthatch_proto::internal::rpc::KeyGroup;
 
 use super::exposition::{Exposition, Kind};

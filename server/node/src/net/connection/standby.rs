@@ -14,7 +14,7 @@ use nuthatch_cluster::standby::pair::{Pair, Role};
 use nuthatch_cluster::standby::position::shard_key;
 use nuthatch_cluster::standby::refusal::refusal_text;
 use nuthatch_cluster::topology::Property;
-use nuthatch_engine::effect::record::LIBRARY_SLOT;
+use nuthatch_engine::record::LIBRARY_SLOT;
 use nuthatch_proto::framing;
 use nuthatch_proto::ids::{Epoch, LogIndex, ShardId};
 use nuthatch_search::Definitions;

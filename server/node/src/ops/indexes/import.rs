@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::Range;
 
 use nuthatch_cluster::topology::{ClusterVersion, Property};
-use nuthatch_engine::internal::{ForeignSearch, check_paths};
+use nuthatch_engine::{ForeignSearch, check_paths};
 use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_search::{Definitions, Edit};

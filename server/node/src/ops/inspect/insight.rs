@@ -4,8 +4,8 @@ mod curve;
 mod summary;
 
 use nuthatch_budget::UNLIMITED;
-use nuthatch_engine::internal::Eviction;
-use nuthatch_engine::internal::insight::{Counts, MISSES_MIN, Memory, Simulation};
+use nuthatch_engine::Eviction;
+use nuthatch_engine::insight::{Counts, MISSES_MIN, Memory, Simulation};
 use nuthatch_proto::internal::rpc::InsightReport;
 use nuthatch_proto::slot::Slot;
 

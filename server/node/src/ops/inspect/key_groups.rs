@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nuthatch_engine::internal::insight::{CAUSES, KeyId, ScannedKey};
+use nuthatch_engine::insight::{CAUSES, KeyId, ScannedKey};
 use nuthatch_proto::internal::rpc::{InsightReport, KeyGroup};
 
 use super::insight::name_bytes;

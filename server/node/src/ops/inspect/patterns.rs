@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nuthatch_engine::internal::insight::NAME_HEAD;
+use nuthatch_engine::insight::NAME_HEAD;
 use nuthatch_proto::glob::{self, Case};
 
 const SEPARATORS: &[u8] = b":/|}";

@@ -9,7 +9,7 @@ use futures_util::future::select_ok;
 use futures_util::stream::{BoxStream, unfold};
 use nuthatch_cluster::standby::frame::{Body, Frame, Hello, Map, PIECE_MAX, Request, VERSION};
 use nuthatch_cluster::topology::{Topology, property};
-use nuthatch_engine::effect::record::RECORD_MAX;
+use nuthatch_engine::record::RECORD_MAX;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};

@@ -11,9 +11,8 @@ use std::sync::atomic::Ordering;
 use nuthatch_acl::{Renames, Resolved};
 use nuthatch_config::Settings;
 use nuthatch_engine::aof::{self, ReplayError};
-use nuthatch_engine::internal::JsonDialect;
 use nuthatch_engine::libraries::Libraries;
-use nuthatch_engine::{Context, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, JsonDialect, NoEffects, Rng, Stats};
 use nuthatch_proto::resp::Args;
 use nuthatch_storage::Loader;
 
@@ -77,7 +76,7 @@ impl RedisAof {
             rdb_version::check_file(path);
             let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-            let cx = &mut Context::with_sink(loader.now, &NoEffects, &mut stats, &mut rng);
+            let cx = &mut Context::new(loader.now, &NoEffects, &mut stats, &mut rng);
             match aof::replay_renamed(loader.engine, cx, &mut libraries, input, unalias) {
                 Ok(()) => {}
                 // A crash can tear only the last file.

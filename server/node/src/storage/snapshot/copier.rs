@@ -7,8 +7,7 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use nuthatch_engine::Engine;
-use nuthatch_engine::internal::Unsaved;
+use nuthatch_engine::{Engine, Unsaved};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{Batch, SnapshotWriter};
 

@@ -10,8 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 
 use nuthatch_budget::Share;
-use nuthatch_engine::internal::{PartSink, SnapshotBacklog};
-use nuthatch_engine::{Engine, SnapshotSink, TimeShift, snapshot_bytes};
+use nuthatch_engine::{Engine, PartSink, SnapshotBacklog, SnapshotSink, TimeShift, snapshot_bytes};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{SnapshotWriter, Spool};
 use parking_lot::Mutex;

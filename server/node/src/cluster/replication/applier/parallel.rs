@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nuthatch_budget::Share;
-use nuthatch_engine::internal::Partitions;
-use nuthatch_engine::{Engine, NoEffects, Unapplied};
+use nuthatch_engine::{Engine, NoEffects, Partitions, Unapplied};
 
 use super::{AT_ONCE, PATIENCE, Target, astray};
 use crate::effects::Effects;

@@ -20,7 +20,7 @@ use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, TopologyChange};
 use nuthatch_engine::Unapplied;
-use nuthatch_engine::internal::record::{RECORD_MAX, Record};
+use nuthatch_engine::record::{RECORD_MAX, Record};
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
 use nuthatch_proto::internal::rpc::{
     MigrationAnswer, MigrationEnd, MigrationFrame, MigrationGreeting, MigrationSum,

@@ -18,7 +18,7 @@ use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::standby::checkpoint::Note;
 use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, Topology};
 use nuthatch_engine::Engine;
-use nuthatch_engine::effect::record::Group;
+use nuthatch_engine::record::Group;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::internal::rpc::migration_frame::Frame;
 use nuthatch_proto::internal::rpc::{MigrationEnd, MigrationFrame, MigrationGreeting, MigrationRecords};

@@ -9,9 +9,8 @@ use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note, State};
 use nuthatch_cluster::standby::frame::Batch;
 use nuthatch_cluster::standby::receiver::Update;
-use nuthatch_engine::internal::Effect;
-use nuthatch_engine::internal::record::{self, Group, Record, shift_times};
-use nuthatch_engine::{Context, NoEffects, Rng, Stats, TimeShift, Unapplied};
+use nuthatch_engine::record::{self, Group, Record, shift_times};
+use nuthatch_engine::{Context, Effect, NoEffects, Rng, Stats, TimeShift, Unapplied};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::ClockReading;
@@ -100,7 +99,7 @@ impl LocalPrimary<'_> {
     fn apply(&self, note: &Note, records: Vec<u8>, pubsub: &Pubsub) -> io::Result<u64> {
         let (len, group) = (records.len(), Group::with_note(&note.encode_to_vec(), records));
         let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
-        let cx = Context::with_sink(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
+        let cx = Context::new(self.effects.clock.now(), &NoEffects, &mut stats, &mut rng);
         let Err(error) = self.engine.apply(&mut cx.with_notices(pubsub, pubsub.classes()), &group) else {
             return Ok(self.effects.log.append_group(group));
         };

@@ -8,7 +8,7 @@ use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::checkpoint::Note;
 use nuthatch_cluster::standby::frame::{Batch, Request};
 use nuthatch_cluster::standby::sender::Sender;
-use nuthatch_engine::effect::record::Group;
+use nuthatch_engine::record::Group;
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Workers;

@@ -12,9 +12,8 @@ use nuthatch_cluster::standby::frame::Batch;
 use nuthatch_cluster::standby::receiver::memory::{Admission, Capacity, Change, LimitedReceiver};
 use nuthatch_cluster::standby::receiver::{Receiver, Update};
 use nuthatch_config::Settings;
-use nuthatch_engine::internal::Effect;
-use nuthatch_engine::internal::record::{self, Record};
-use nuthatch_engine::{Engine, Gate, NoEffects};
+use nuthatch_engine::record::{self, Record};
+use nuthatch_engine::{Effect, Engine, Gate, NoEffects};
 use nuthatch_proto::slot::Slot;
 
 use super::LocalPrimary;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
-use nuthatch_engine::internal::{Effect, EffectSink, execute};
-use nuthatch_engine::{Context, EngineOptions, NoEffects, Rng, Stats};
+use nuthatch_engine::{Context, Effect, EffectSink, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -38,7 +37,7 @@ impl<'a> Writer<'a> {
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let slot = Slot::of_key(key.as_bytes());
-        with_context(self, |cx| execute(self.engine, cx, db, command, args.as_args(), slot, &mut reply))
+        with_context(self, |cx| self.engine.execute(cx, db, command, args.as_args(), slot, &mut reply))
             .unwrap();
     }
 
@@ -56,7 +55,7 @@ impl<'a> Writer<'a> {
 }
 
 fn with_context<R>(sink: &dyn EffectSink, work: impl FnOnce(&mut Context<'_>) -> R) -> R {
-    work(&mut Context::with_sink(Timestamp(1), sink, &mut Stats::default(), &mut Rng::new(0)))
+    work(&mut Context::new(Timestamp(1), sink, &mut Stats::default(), &mut Rng::new(0)))
 }
 
 fn engine(hash_seed: u64) -> Engine {

@@ -2,7 +2,7 @@
 
 use std::array;
 
-use nuthatch_engine::internal::insight::{FACTORS, MISSES_MIN, REAL_SIZE};
+use nuthatch_engine::insight::{FACTORS, MISSES_MIN, REAL_SIZE};
 use nuthatch_proto::internal::rpc::InsightReport;
 
 /// The fewest stored keys in the sample.

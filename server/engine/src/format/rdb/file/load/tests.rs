@@ -59,7 +59,7 @@ pub(super) fn loaded(file: &[u8]) -> (Bench, Result<Loaded, LoadError>) {
 pub(super) fn loaded_some(file: &[u8], wanted: Wanted) -> (Bench, Result<Loaded, LoadError>) {
     let bench = Bench::new();
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
-    let mut cx = Context::with_sink(Timestamp(bench.now), &NoEffects, &mut stats, &mut rng);
+    let mut cx = Context::new(Timestamp(bench.now), &NoEffects, &mut stats, &mut rng);
     let result = bench.engine.load_some(&mut cx, file, wanted);
     drop(cx);
     (bench, result)
@@ -113,7 +113,7 @@ fn what_was_saved_is_loaded() {
     let now = bench.now + 10;
     let (mut again, mut stats, mut rng) = (Bench::new(), Stats::default(), Rng::new(1));
     again.now = now;
-    let mut cx = Context::with_sink(Timestamp(now), &NoEffects, &mut stats, &mut rng);
+    let mut cx = Context::new(Timestamp(now), &NoEffects, &mut stats, &mut rng);
     let result = again.engine.load(&mut cx, &*file);
     drop(cx);
     assert_eq!(result.expect("our own file"), Loaded { keys: 1002, expired: 1, ..Loaded::default() });
@@ -249,7 +249,7 @@ fn keys_whose_time_has_come_are_loaded_for_somebody_else_to_delete() {
     let mut again = Bench::new();
     again.now = bench.now + 5;
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
-    let mut cx = Context::with_sink(Timestamp(again.now), &NoEffects, &mut stats, &mut rng);
+    let mut cx = Context::new(Timestamp(again.now), &NoEffects, &mut stats, &mut rng);
     let wanted = Wanted { expired: true, ..Wanted::default() };
     let loaded = again.engine.load_some(&mut cx, &*file, wanted).expect("our own file");
     drop(cx);
