@@ -6,7 +6,7 @@ use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use nuthatch_benches::workload::key;
-use nuthatch_proto::internal::command_table::lookup;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::slot::Slot;
 
 fn slot_of_key(criterion: &mut Criterion) {

@@ -15,8 +15,8 @@ use clap::{Args, ValueEnum};
 use nuthatch_engine::{
     Among, Chart, Context, Counting, Evicted, Eviction, First, NoEffects, Rng, Stats, Uses,
 };
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

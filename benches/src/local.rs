@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
+use nuthatch_proto::command_table::{DataCommand, Handler, lookup};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{DataCommand, Handler, lookup};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter, Span};
 use nuthatch_proto::slot::Slot;
 

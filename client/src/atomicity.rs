@@ -3,9 +3,7 @@
 //! Most commands check first and write afterwards, so their errors mean that nothing ran. The exceptions are listed
 //! here. The client reports them as [`Effect::Unknown`] and never retries them.
 
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand,
-};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand};
 
 use crate::error::Effect;
 

@@ -57,8 +57,6 @@ mod credentials;
 mod error;
 mod events;
 mod hash;
-#[doc(hidden)]
-pub mod internal;
 #[cfg(feature = "json")]
 mod json;
 mod load;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::internal::command_table::{self, CommandSpec, DataCommand as C, Flags, Group, Handler};
+use nuthatch_proto::command_table::{self, CommandSpec, DataCommand as C, Flags, Group, Handler};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::resp::args::OwnedArgs;
 use quick_cache::Weighter;

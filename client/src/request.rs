@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     self, CommandSpec, DataCommand, Flags, Group, Handler, KeyFlags, KeyspaceCommand, NodeCommand,
     TransactionCommand,
 };

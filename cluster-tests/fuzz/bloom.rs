@@ -4,8 +4,8 @@
 
 use nuthatch_engine::{Context, Engine, EngineOptions, ModuleTuning, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
+use nuthatch_proto::command_table::{Handler, lookup};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{Handler, lookup};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -2,8 +2,8 @@
 
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
+use nuthatch_proto::command_table::{Handler, lookup};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{Handler, lookup};
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Limits, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 

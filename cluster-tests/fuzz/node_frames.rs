@@ -6,10 +6,10 @@
 #![cfg_attr(fuzzing, no_main)]
 
 use bytes::BytesMut;
+use nuthatch_cluster::forwarding::frame::{Frame, Hello};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::framing::{self, Laden, Misframed};
-use nuthatch_proto::internal::forwarding::{Frame, Hello};
-use nuthatch_proto::internal::rpc::{PrimaryFrame, RaftMessage, ReplicaFrame};
+use nuthatch_proto::rpc::{PrimaryFrame, RaftMessage, ReplicaFrame};
 
 /// How long a frame may be.
 const MOST: usize = 1000;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nuthatch_engine::{Context, Documents, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -50,7 +50,6 @@ pub use handler::{DataCommand, Handler, KeyspaceCommand, NodeCommand, ScriptComm
 pub use key_spec::{
     BeginSearch, FindKeys, KeyError, KeyFlags, KeyPositions, KeySpec, actual_flags, keys, stream_keys,
 };
-pub(crate) use lookup::position;
 pub use lookup::{commands, lookup};
 pub use markdown::markdown;
 pub use module::{MODULES, Module};

@@ -94,7 +94,10 @@ mod tests {
 
     fn append(end: u64, records: &[u8]) -> PrimaryFrame {
         let records = Bytes::copy_from_slice(records);
-        PrimaryFrame { frame: Some(Frame::Append(ReplicationAppend { end, records, ..Default::default() })) }
+        PrimaryFrame {
+            frame: Some(Frame::Append(ReplicationAppend { end, records, ..Default::default() })),
+            ..Default::default()
+        }
     }
 
     fn written(messages: &[PrimaryFrame]) -> Vec<u8> {
@@ -125,11 +128,12 @@ mod tests {
         let records = Bytes::from(vec![7; 1000]);
         let piece = SlotPiece { slot: 3, database: 1, keys: records.clone() };
         let mut out = BytesMut::new();
-        let load = encode(PrimaryFrame { frame: Some(Frame::Piece(piece.clone())) }, &mut out);
+        let load =
+            encode(PrimaryFrame { frame: Some(Frame::Piece(piece.clone())), ..Default::default() }, &mut out);
         assert_eq!((load.as_ptr(), out.len() < 20), (records.as_ptr(), true));
         out.extend_from_slice(&load);
         let at = out[out.len() - 1000..].as_ptr();
-        let Ok(Some(PrimaryFrame { frame: Some(Frame::Piece(read)) })) = decode(&mut out, MOST) else {
+        let Ok(Some(PrimaryFrame { frame: Some(Frame::Piece(read)), .. })) = decode(&mut out, MOST) else {
             panic!("it is whole");
         };
         assert_eq!((read.keys.as_ptr(), read == piece, out.len()), (at, true, 0));
@@ -142,7 +146,7 @@ mod tests {
         let mut longer = BytesMut::from(&[255; 8][..]);
         assert!(matches!(decode::<PrimaryFrame>(&mut longer, MOST), Err(Misframed::TooLong(_))));
         let mut out = BytesMut::new();
-        encode(PrimaryFrame { frame: Some(Frame::End(CopyEnd { end: 5 })) }, &mut out);
+        encode(PrimaryFrame { frame: Some(Frame::End(CopyEnd { end: 5 })), ..Default::default() }, &mut out);
         out[7] = 1;
         out.extend_from_slice(b"x");
         assert_eq!(decode::<PrimaryFrame>(&mut out, MOST), Err(Misframed::Overladen));

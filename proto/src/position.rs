@@ -4,11 +4,12 @@
 //! format's version. The characters are safe in cookies, headers and URLs.
 
 mod codec;
+mod issuer;
 
 use std::collections::BTreeMap;
 
+pub use self::issuer::Issuer;
 use crate::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};
-use crate::internal::Issuer;
 
 /// The most shards in a valid token. Each cluster that it names counts as one.
 pub const SHARDS_MAX: usize = 1024;
@@ -43,7 +44,7 @@ impl Point {
 pub struct Token {
     index: LogIndex,
     points: BTreeMap<ShardId, Point>,
-    pub(crate) issuers: BTreeMap<u64, Issuer>,
+    issuers: BTreeMap<u64, Issuer>,
 }
 
 impl Token {

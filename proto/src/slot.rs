@@ -3,8 +3,11 @@
 //! Source: the Redis Cluster specification, "Key distribution model" and "Hash tags".
 
 mod crc;
+mod set;
 
 use std::fmt;
+
+pub use self::set::SlotSet;
 
 /// How many hash slots there are.
 pub const SLOT_COUNT: u16 = 16_384;

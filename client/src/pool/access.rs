@@ -1,6 +1,6 @@
 //! What a call does, as far as that decides which connection may carry it.
 
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Traits,
 };
 

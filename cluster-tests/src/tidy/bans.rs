@@ -51,12 +51,10 @@ const EVERYWHERE: [Ban; 5] = [
     ("#[allow(", "use #[expect(..., reason = \"...\")]"),
 ];
 
-/// Not in the server outside `compat`, tests excepted: the server uses the whole schema and the whole command table.
-const FROZEN: [Ban; 4] = [
-    ("nuthatch_proto::command_table", "use nuthatch_proto::internal::command_table"),
+/// Not in the server, tests excepted: the `.proto` files hold the whole schema.
+const MESSAGES: [Ban; 2] = [
     ("#[prost(", "declare the message in a .proto file"),
     ("prost::encoding", "declare the message in a .proto file"),
-    ("nuthatch_proto::rpc", "use nuthatch_proto::internal::rpc"),
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
@@ -145,8 +143,8 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
         }
         let is_server =
             ["server/", "proto/src/", "client/src/"].iter().any(|folder| source.path.starts_with(folder));
-        if is_server && source.path.contains("/src/") && !source.path.contains("/src/compat") {
-            search(source, &FROZEN, false, &mut findings);
+        if is_server && source.path.contains("/src/") {
+            search(source, &MESSAGES, false, &mut findings);
         }
         if source.path.starts_with("server/") && !THREAD_LOCAL_FILES.contains(&source.path.as_str()) {
             let ban = ("thread_local!", "pass the value, or name the file here with a reason");
@@ -245,10 +243,9 @@ mod tests {
     }
 
     #[test]
-    fn only_compat_declares_messages_or_uses_released_ones() {
-        for (word, _) in FROZEN {
+    fn the_server_declares_no_messages_in_rust() {
+        for (word, _) in MESSAGES {
             check_text("server/node/src/a.rs", word, &[(1, word)]);
-            check_text("server/cluster/src/compat/messages.rs", word, &[]);
         }
     }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nuthatch_harness::{Kind, Peer, Server, eventually, free_port};
-use nuthatch_proto::internal::command_table::peer_names;
+use nuthatch_proto::command_table::peer_names;
 use nuthatch_proto::resp::Frame;
 
 use crate::subcommands::{expect, succeed};

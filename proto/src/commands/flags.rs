@@ -50,7 +50,6 @@ bitflags! {
         const NO_MANDATORY_KEYS = 1 << 18;
         /// Lets the next command in to an importing slot, and is let in itself.
         const ASKING = 1 << 19;
-        // Bits 26 to 31 belong to `compat`.
     }
 }
 

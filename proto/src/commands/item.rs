@@ -1,4 +1,4 @@
-//! Rows of the commands that the Memcached port translates to. [`crate::internal::item`] has their formats.
+//! Rows of the commands that the Memcached port translates to. [`crate::item`] has their formats.
 
 use super::row::{DENYOOM, FAST, MAY_REPLICATE, READONLY, READS_AND_UPDATES, WRITE, key, row};
 use super::{Acl, CommandSpec, DataCommand, Group, Handler, KeyFlags};

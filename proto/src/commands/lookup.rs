@@ -96,12 +96,6 @@ pub fn commands() -> &'static [CommandSpec] {
 /// The command of that name, in any case.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
-    position(name).map(|position| &COMMANDS[position])
-}
-
-/// Where [`commands`] has the command of that name.
-#[inline]
-pub(crate) fn position(name: &[u8]) -> Option<usize> {
     let word = fold(first_word(name));
     let mut place = bucket(word, name.len());
     loop {
@@ -113,7 +107,7 @@ pub(crate) fn position(name: &[u8]) -> Option<usize> {
             let spec = &COMMANDS[usize::from(entry.command)];
             // The word holds the first eight bytes exactly; only longer names have more to compare.
             if name.len() <= 8 || name[8..].eq_ignore_ascii_case(&spec.name.as_bytes()[8..]) {
-                return Some(usize::from(entry.command));
+                return Some(spec);
             }
         }
         place = (place + 1) % INDEX_LEN;

@@ -96,20 +96,16 @@ pub fn list(args: Args<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// A container's HELP: its subcommands, each with its syntax and what it does.
 pub fn help(container: &CommandSpec, reply: &mut ReplyWriter<'_>) {
-    write_help(container, container.subcommands, reply);
-}
-
-pub(crate) fn write_help(container: &CommandSpec, subcommands: &[CommandSpec], reply: &mut ReplyWriter<'_>) {
     let name = container.name.to_ascii_uppercase();
     let alone = container.handler != Handler::Container;
-    reply.array(1 + 2 * (usize::from(alone) + subcommands.len()));
+    reply.array(1 + 2 * (usize::from(alone) + container.subcommands.len()));
     reply.simple(&format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
     if alone {
         reply.simple("(no subcommand)");
         reply.simple(&format!("    {}", container.summary));
     }
     let (help, others): (Vec<&CommandSpec>, Vec<&CommandSpec>) =
-        subcommands.iter().partition(|sub| sub.name == "help");
+        container.subcommands.iter().partition(|sub| sub.name == "help");
     for sub in others.into_iter().chain(help) {
         let line = format!("{} {}", sub.name.to_ascii_uppercase(), sub.syntax);
         reply.simple(line.trim_end());

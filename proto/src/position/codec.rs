@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use super::{InvalidToken, Point, SHARDS_MAX, Token};
 use crate::ids::{Epoch, LogIndex, ReplicationOffset, ShardId};
-use crate::internal::Issuer;
+use crate::position::Issuer;
 
 /// The length of a shard's part with the longest numbers.
 const PART_LEN_MAX: usize = 41 + 3 * 21;

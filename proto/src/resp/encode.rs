@@ -504,6 +504,12 @@ impl<'a> ReplyWriter<'a> {
             self.out[mark.at..].rotate_right(inserted);
         }
     }
+
+    /// Changes the bound of [`Self::up_to`], and returns the former one.
+    #[inline]
+    pub fn replace_bound(&mut self, most: usize) -> usize {
+        std::mem::replace(&mut self.most, most)
+    }
 }
 
 #[cfg(test)]

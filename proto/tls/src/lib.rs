@@ -15,8 +15,6 @@ mod connector;
 mod diagnose;
 #[cfg(feature = "flags")]
 mod flags;
-#[doc(hidden)]
-pub mod internal;
 mod names;
 mod pem;
 mod rewrite;
@@ -35,6 +33,7 @@ pub use self::acceptor::{Acceptor, ClientAuth};
 use self::algorithms::provider;
 pub use self::certificate::Certificate;
 pub use self::connector::Connector;
+pub use self::diagnose::unusable_authorities;
 #[cfg(feature = "flags")]
 pub use self::flags::Flags;
 pub use self::pem::{Identity, Pem, Roots};

@@ -4,7 +4,7 @@
 
 use std::{fmt, iter};
 
-use nuthatch_proto::internal::command_table::{Acl, CommandSpec, Handler, commands, is_peer_name, lookup};
+use nuthatch_proto::command_table::{Acl, CommandSpec, Handler, commands, is_peer_name, lookup};
 use nuthatch_proto::resp::Args;
 
 use crate::{Dialect, RuleError, push_bounded, sentinel};

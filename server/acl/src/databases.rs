@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand,
 };
 use nuthatch_proto::resp::Args;

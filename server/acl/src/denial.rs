@@ -1,6 +1,6 @@
 //! Why a request is denied, and Redis's texts for it.
 
-use nuthatch_proto::internal::command_table::CommandSpec;
+use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 
 use crate::Dialect;

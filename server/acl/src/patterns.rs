@@ -1,7 +1,7 @@
 //! Key and channel patterns, and the access that a key pattern grants.
 
+use nuthatch_proto::command_table::KeyFlags;
 use nuthatch_proto::glob::{self, Case};
-use nuthatch_proto::internal::command_table::KeyFlags;
 
 use crate::RuleError;
 

@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use nuthatch_proto::internal::command_table::lookup;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Handler, KeyError, KeyFlags, NodeCommand, actual_flags, keys,
 };
 use nuthatch_proto::resp::Args;

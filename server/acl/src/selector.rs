@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, lookup};
+use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 

@@ -2,7 +2,7 @@
 //!
 //! Earlier releases knew only those two permissions. So they still apply to each subcommand that no rule has named.
 
-use nuthatch_proto::internal::command_table::{Acl, CommandSpec, Handler, NodeCommand};
+use nuthatch_proto::command_table::{Acl, CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::resp::Args;
 
 use crate::RuleError;

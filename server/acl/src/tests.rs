@@ -1,6 +1,6 @@
 //! Checks of requests, and properties of the rule parser.
 
-use nuthatch_proto::internal::command_table::lookup;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use proptest::prelude::*;
 

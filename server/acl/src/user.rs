@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, iter};
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
+use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::Args;
 
 use crate::patterns::Access;

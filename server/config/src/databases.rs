@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use nuthatch_engine::{Engine, Eviction, Uses};
 
-use crate::error::ConfigError;
+use crate::error::{ConfigError, SetError};
 use crate::kind::Kind;
 use crate::memory::{ProcessMemory, SystemMemory};
 use crate::values::Values;
+use crate::{Config, options};
 
 const LIMIT: &str = "database-maxmemory";
 const RESERVED: &str = "database-reserved-memory";
@@ -76,6 +77,29 @@ impl MemoryRules {
         engine.set_compression(self.compresses);
         engine.set_accounting(!self.databases.is_empty());
         engine.count_memory(FIRST_COUNT);
+    }
+
+    /// The eviction policy of a database, or with `None` that of `maxmemory-policy`.
+    #[inline]
+    pub fn policy(&self, db: Option<usize>) -> Option<Eviction> {
+        db.and_then(|db| self.databases.get(db)).unwrap_or(&self.default).eviction
+    }
+
+    /// The options that concern the whole process.
+    pub fn process(&self) -> ProcessMemory {
+        self.process
+    }
+
+    /// Says so if the reservations exceed `memory-limit`. Release 0.1.4 accepted that, so it does not prevent a start.
+    pub fn reservation_warning(&self) -> Option<String> {
+        let excess = self.excess_reserved();
+        (excess > 0).then(|| {
+            format!("the sum of 'database-reserved-memory' exceeds 'memory-limit' by {excess} bytes")
+        })
+    }
+
+    fn excess_reserved(&self) -> u64 {
+        self.process.limit.bytes(SystemMemory::read()).map_or(0, |limit| self.reserved.saturating_sub(limit))
     }
 }
 
@@ -178,6 +202,28 @@ impl Values {
             is_named: false,
             uses: self.uses(policy),
         }
+    }
+}
+
+impl Config {
+    /// Refuses a client's change that takes the reservations further beyond `memory-limit`.
+    ///
+    /// [`Self::set`] reports all other errors. It omits this check, because it also applies what a cluster has stored.
+    pub fn check_reservations(&self, pairs: &[(String, String)]) -> Result<(), SetError> {
+        let mut changed = self.values.lock().clone();
+        for (name, value) in pairs {
+            if options::find(name).is_none_or(|id| changed.set(id, value).is_err()) {
+                return Ok(());
+            }
+        }
+        if let Ok(rules) = changed.memory_rules()
+            && let Some(reason) = rules.reservation_warning()
+            && rules.excess_reserved() > self.memory_rules().excess_reserved()
+            && let Some((name, _)) = pairs.first()
+        {
+            return Err(SetError::Refused { name: name.clone(), reason });
+        }
+        Ok(())
     }
 }
 

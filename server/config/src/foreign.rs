@@ -72,7 +72,8 @@ mod tests {
             ("--cf-initial-size 4 --search-timeout 9", "search-timeout", "9"),
             ("--json.max-path-limit 9 --bf-initial-size 9", "bf-initial-size", "9"),
         ] {
-            let (config, errors) = Config::check(&Vec::from_iter(line.split(' ').map(str::to_owned)));
+            let (config, errors) =
+                Config::check(crate::Program::Server, &Vec::from_iter(line.split(' ').map(str::to_owned)));
             assert!(errors.is_empty(), "{errors:?}");
             let config = config.unwrap();
             assert_eq!((&*config.value(option), config.warnings().len()), (expected, 1), "{line}");

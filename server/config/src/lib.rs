@@ -9,8 +9,6 @@ mod classes;
 mod databases;
 mod error;
 mod foreign;
-#[doc(hidden)]
-pub mod internal;
 mod kind;
 mod listeners;
 mod memory;
@@ -44,10 +42,9 @@ pub use self::acl::{AclSettings, Declared, PerUser, read_acl_file};
 pub use self::databases::{DatabaseRules, MemoryRules};
 pub use self::error::ConfigError;
 pub use self::error::SetError;
-use self::internal::Program;
 pub use self::kind::parse_memory;
 pub use self::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
-pub use self::memory::{DefragSettings, SystemMemory};
+pub use self::memory::{CgroupUsage, DefragSettings, MemoryLimit, ProcessMemory, Reading, SystemMemory};
 use self::options::{Change, Effect, OptionId, Shown};
 pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
 pub use self::rewrite::replace_private_file;
@@ -58,6 +55,17 @@ pub use self::settings::{
 };
 pub use self::tls::{AuthClients, TlsSettings, UserField};
 use self::values::Values;
+
+/// What a node was started as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    /// `nuthatch server`.
+    Server,
+    /// `redis-server` or `valkey-server`.
+    RedisServer,
+    /// A child process of `nuthatch dev`.
+    DevNode,
+}
 
 /// What the arguments of `nuthatch server` ask for.
 #[derive(Debug)]
@@ -93,13 +101,21 @@ pub struct Config {
 
 impl Config {
     /// Reads the arguments of `nuthatch server`, the files they name, and secrets from the environment.
-    pub fn from_arguments(arguments: &[String]) -> Result<Request, ConfigError> {
-        Self::from_arguments_of(Program::Server, arguments)
+    pub fn from_arguments(program: Program, arguments: &[String]) -> Result<Request, ConfigError> {
+        let mut errors = Vec::new();
+        match Self::load(program, arguments, |name| std::env::var_os(name), &mut errors) {
+            Some(request) if errors.is_empty() => Ok(request),
+            Some(_) | None => Err(errors.swap_remove(0)),
+        }
     }
 
     /// Like [`Self::from_arguments`], but goes on after an error. The configuration has the lines that are valid.
-    pub fn check(arguments: &[String]) -> (Option<Self>, Vec<ConfigError>) {
-        Self::check_for(Program::Server, arguments)
+    pub fn check(program: Program, arguments: &[String]) -> (Option<Self>, Vec<ConfigError>) {
+        let mut errors = Vec::new();
+        match Self::load(program, arguments, |name| std::env::var_os(name), &mut errors) {
+            Some(Request::Run(config)) => (Some(*config), errors),
+            Some(Request::Version | Request::Help) | None => (None, errors),
+        }
     }
 
     /// Returns `None` only after adding an error.
@@ -368,6 +384,23 @@ impl Config {
     pub fn consequence(name: &str) -> Option<&'static str> {
         options::consequences::of(name)
     }
+
+    /// What the node was started as.
+    pub fn program(&self) -> Program {
+        self.program
+    }
+
+    /// What of a configuration for Redis or Valkey does not apply, apart from [`Self::without_effect`].
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.adaptations.clone();
+        for (name, user) in &self.declared.users {
+            let ignored = Vec::from_iter(user.ignored_rules()).join(", ");
+            if !ignored.is_empty() {
+                warnings.push(format!("user '{name}' has rules for what this server lacks: {ignored}"));
+            }
+        }
+        warnings
+    }
 }
 
 /// Why an option that Redis changes while it runs stays as it is.
@@ -379,7 +412,7 @@ mod tests {
 
     fn config(arguments: &str) -> Config {
         let arguments: Vec<_> = arguments.split_whitespace().map(str::to_owned).collect();
-        match Config::from_arguments(&arguments) {
+        match Config::from_arguments(Program::Server, &arguments) {
             Ok(Request::Run(config)) => *config,
             other => panic!("{other:?}"),
         }

@@ -37,7 +37,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("nuthatch.conf");
         fs::write(&path, "cluster-migration-evicts no\npreset cache\n").unwrap();
-        let load = || Config::check(&[path.display().to_string()]).0.unwrap();
+        let load = || Config::check(crate::Program::Server, &[path.display().to_string()]).0.unwrap();
         let values = |config: &Config| super::CACHE.map(|(name, _)| config.value(name));
         let config = load();
         assert_eq!(values(&config), ["allkeys-adaptive", "yes", "no"]);

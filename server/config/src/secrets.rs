@@ -94,10 +94,9 @@ mod tests {
         let arguments: Vec<_> = arguments.split_whitespace().map(str::to_owned).collect();
         let environment = |name: &str| variable.filter(|_| name == "NUTHATCH_REQUIREPASS").map(Into::into);
         let mut errors = Vec::new();
-        let (Some(Request::Run(config)), []) = (
-            Config::load(crate::internal::Program::Server, &arguments, environment, &mut errors),
-            &errors[..],
-        ) else {
+        let (Some(Request::Run(config)), []) =
+            (Config::load(crate::Program::Server, &arguments, environment, &mut errors), &errors[..])
+        else {
             return Err(errors[0].to_string());
         };
         config.rewrite().unwrap();

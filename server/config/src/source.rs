@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use nuthatch_proto::glob::{Case, matches};
 
+use crate::Program;
 use crate::error::{ConfigError, Place};
-use crate::internal::Program;
 use crate::words::split;
 
 /// How deep files may include each other.

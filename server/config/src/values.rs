@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn a_wrong_line_is_refused_with_the_mend() {
         refused(&["prot 1"], "the command line: unknown option 'prot'; did you mean 'port'?");
-        let (_, errors) = crate::Config::check(&["--search-timout=5".to_owned()]);
+        let (_, errors) = crate::Config::check(crate::Program::Server, &["--search-timout=5".to_owned()]);
         assert!(errors[0].to_string().ends_with("did you mean 'search-timeout'?"));
         refused(&["nonsense 1"], "the command line: unknown option 'nonsense'; see `nuthatch server --help`");
         refused(

@@ -39,7 +39,7 @@ mod string_lcs;
 mod string_set;
 
 use deadline::Form;
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use sorted_set::{By, Use};
 

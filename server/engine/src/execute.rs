@@ -10,7 +10,7 @@ pub(crate) mod transaction;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
-use nuthatch_proto::internal::command_table::{DataCommand, Flags, KeyspaceCommand};
+use nuthatch_proto::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;

@@ -7,8 +7,8 @@ pub(crate) mod peers;
 
 use std::sync::Mutex;
 
+use nuthatch_proto::command_table::{self, CommandSpec, DataCommand, Handler};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{self, CommandSpec, DataCommand, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use nuthatch_proto::internal::command_table::{Handler, ScriptCommand};
+use nuthatch_proto::command_table::{Handler, ScriptCommand};
 use nuthatch_proto::resp::Args;
 use parking_lot::Mutex;
 

@@ -8,9 +8,7 @@
 
 use std::collections::HashSet;
 
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, DataCommand, Flags, Handler, NodeCommand, keys, lookup,
-};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Handler, NodeCommand, keys, lookup};
 use nuthatch_proto::resp::args::OwnedArgs;
 
 use self::lexer::{Kind, Token};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bitflags::bitflags;
-use nuthatch_proto::internal::command_table::{Handler, lookup};
+use nuthatch_proto::command_table::{Handler, lookup};
 use nuthatch_proto::resp::Args;
 
 use crate::confinement;

@@ -1,6 +1,6 @@
 //! The binary protocol: packets with a header of 24 bytes, extras, a key and a value.
 
-use nuthatch_proto::internal::item::{Kind, Options, Status};
+use nuthatch_proto::item::{Kind, Options, Status};
 
 use crate::VERSION;
 use crate::queue::{Answer, Error, Style};

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use nuthatch_proto::internal::item::{Kind, Operation, Options, Report, State, Status};
+use nuthatch_proto::item::{Kind, Operation, Options, Report, State, Status};
 
 use crate::queue::{Answer, BAD_FORMAT, Error, Style};
 use crate::request::{ItemRequest, KEY_MAX, Requests};

@@ -1,6 +1,6 @@
 //! The requests whose replies are due, and the protocol-neutral form of those replies.
 
-use nuthatch_proto::internal::item::{Kind, Report, Status};
+use nuthatch_proto::item::{Kind, Report, Status};
 
 use crate::stats::StatsGroup;
 

@@ -2,7 +2,7 @@
 //!
 //! An item's data passes through without being gathered.
 
-use nuthatch_proto::internal::item::{Header, Kind, Report, Status};
+use nuthatch_proto::item::{Header, Kind, Report, Status};
 
 use crate::queue::{Action, Answer, Entry, Error, Local, Style};
 use crate::request::{Login, Position, Session};

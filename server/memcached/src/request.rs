@@ -1,7 +1,7 @@
 //! Writes the RESP for a parsed request, and queues its reply.
 
-use nuthatch_proto::internal::command_table::DataCommand;
-use nuthatch_proto::internal::item::{Header, Kind, Operation, State};
+use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::item::{Header, Kind, Operation, State};
 use nuthatch_proto::resp::encode_request;
 use nuthatch_proto::splitmix;
 

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use nuthatch_proto::internal::item::Header;
+use nuthatch_proto::item::Header;
 use proptest::prelude::*;
 
 use crate::{Codec, Counter, Host, Progress, Recognized, StatsGroup};

@@ -1,7 +1,7 @@
 //! The text protocol: its lines, its classic commands and their replies.
 
 use memchr::memchr;
-use nuthatch_proto::internal::item::{Kind, Options, Report, Status};
+use nuthatch_proto::item::{Kind, Options, Report, Status};
 
 use crate::meta;
 use crate::queue::{Action, Answer, BAD_FORMAT, Error, Style};

@@ -37,8 +37,8 @@ pub(crate) mod tracking;
 pub(crate) mod wait;
 
 use nuthatch_engine::{OnBusy, Report};
+use nuthatch_proto::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{NodeCommand, lookup, reply as table};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use nuthatch_config::internal::Program;
+use nuthatch_config::Program;
 use nuthatch_proto::REDIS_VERSION;
 
 use crate::sys::{BUILD, clock, mutation, panics};

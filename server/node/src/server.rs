@@ -19,8 +19,7 @@ use std::thread::{self, JoinHandle};
 
 use futures_util::FutureExt;
 use nuthatch_acl::DEFAULT_USER;
-use nuthatch_config::internal::Program;
-use nuthatch_config::{Config, Settings};
+use nuthatch_config::{Config, Program, Settings};
 use nuthatch_engine::{Engine, EngineOptions};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;

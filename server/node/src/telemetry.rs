@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::CommandSpec;
 use parking_lot::Mutex;
 use tokio::runtime::RuntimeMetrics;
 

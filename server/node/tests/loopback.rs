@@ -21,7 +21,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use nuthatch_config::{Config, Request};
+use nuthatch_config::{Config, Program, Request};
 use nuthatch_harness::Connection as Client;
 use nuthatch_node::{Node, Prepared, StartError};
 
@@ -42,7 +42,7 @@ impl Server {
         // By default, the other tests' memory would count against a cgroup's limit.
         let words = fixed.iter().chain(&["--memory-limit", "0"]).chain(options);
         let arguments: Vec<_> = words.map(|&word| word.to_owned()).collect();
-        let config = match Config::from_arguments(&arguments) {
+        let config = match Config::from_arguments(Program::Server, &arguments) {
             Ok(Request::Run(config)) => *config,
             other => panic!("{other:?}"),
         };
@@ -75,7 +75,7 @@ fn request(words: &[&str]) -> String {
 /// What a node says that cannot start.
 fn refusal(options: &[&str]) -> String {
     let arguments: Vec<_> = options.iter().map(|&word| word.to_owned()).collect();
-    match Config::from_arguments(&arguments) {
+    match Config::from_arguments(Program::Server, &arguments) {
         Ok(Request::Run(config)) => match Prepared::new(*config) {
             Ok(_) => panic!("{options:?} start"),
             Err(error) => error.to_string(),

@@ -11,8 +11,7 @@
 
 use std::sync::Arc;
 
-use nuthatch_proto::internal::SlotSet;
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::slot::{Slot, SlotSet};
 
 use crate::hits::{Decoder, encode_text};
 

@@ -16,8 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
-use nuthatch_proto::internal::SlotSet;
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::slot::{Slot, SlotSet};
 use smallvec::SmallVec;
 
 use crate::document::Store;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::TryStreamExt;
 use nuthatch_client::cmd::{self, *};
 use nuthatch_client::{Client, Effect, Json};
-use nuthatch_proto::internal::command_table::{self, Handler};
+use nuthatch_proto::command_table::{self, Handler};
 
 use super::{Deployment, HOUR, KEYS, Kind, Outcome};
 use crate::module_types::bloom_filters;

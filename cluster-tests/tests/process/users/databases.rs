@@ -4,7 +4,7 @@ use std::io::Read;
 use std::iter;
 
 use nuthatch_harness::{Peer, Server, eventually};
-use nuthatch_proto::internal::command_table::{Acl, CommandSpec, Handler, commands};
+use nuthatch_proto::command_table::{Acl, CommandSpec, Handler, commands};
 
 use super::{assert_begins, log_in, with_user};
 use crate::{SERVER, join};

@@ -9,9 +9,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use self::generate::{Chain, chain, pem, random_description};
 use super::Purpose;
-use crate::internal::unusable_authorities;
 use crate::rewrite::{Rewritten, Role};
-use crate::{Certificate, Pem, Roots};
+use crate::{Certificate, Pem, Roots, unusable_authorities};
 
 // Whether a chain is accepted from a client, and from a server.
 const BOTH: [bool; 2] = [true, true];

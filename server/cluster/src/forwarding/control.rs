@@ -7,9 +7,9 @@
 mod tests;
 
 use nuthatch_proto::ids::Epoch;
-use nuthatch_proto::internal::SlotSet;
 use nuthatch_proto::position::Token;
 use nuthatch_proto::resp::{Args, Protocol, encode_request};
+use nuthatch_proto::slot::SlotSet;
 
 use super::annotation::MessageId;
 use super::receipts::Stamp;

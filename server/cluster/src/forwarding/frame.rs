@@ -5,7 +5,7 @@
 //!
 //! `forwarding.proto` describes the frames.
 
-pub use nuthatch_proto::internal::forwarding::{Frame, Hello};
+pub use nuthatch_proto::rpc::{ForwardingFrame as Frame, ForwardingHello as Hello};
 
 /// How many bytes of a channel may be sent and not yet credited.
 pub const WINDOW: usize = 256 * 1024;

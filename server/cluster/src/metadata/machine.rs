@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::{RaftConfChange, RaftConfChangeKind, RaftConfChangeSingle, RaftMessage};
+use nuthatch_proto::rpc::{RaftConfChange, RaftConfChangeKind, RaftConfChangeSingle, RaftMessage};
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use raft::{Config, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};

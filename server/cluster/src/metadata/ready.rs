@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::{RaftConfChangeKind, RaftConfChangeSingle, RaftMessage};
+use nuthatch_proto::rpc::{RaftConfChangeKind, RaftConfChangeSingle, RaftMessage};
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, Message, Snapshot};
 

@@ -15,7 +15,7 @@
 use std::ops::RangeInclusive;
 
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc;
+use nuthatch_proto::rpc;
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 

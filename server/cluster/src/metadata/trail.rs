@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::internal::rpc::TopologyDelta;
+use nuthatch_proto::rpc::TopologyDelta;
 use nuthatch_proto::splitmix::mix;
 use prost::Message;
 

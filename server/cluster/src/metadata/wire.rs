@@ -11,9 +11,9 @@
 //!
 //! Neighbours: `machine` for messages, `record` for what is on disk.
 
-use nuthatch_proto::internal::rpc::{
+use nuthatch_proto::rpc::raft_entry::Payload;
+use nuthatch_proto::rpc::{
     RaftConfChange, RaftConfState, RaftEntry, RaftMessage, RaftMessageKind as Kind, RaftSnapshot,
-    raft_entry::Payload,
 };
 use prost::Message as _;
 use prost::bytes::Bytes;
@@ -180,8 +180,7 @@ pub(super) fn decode_conf_change(data: &[u8]) -> Result<RaftConfChange, Unfit> {
 /// Our groups change one member at a time, and never by a joint configuration, so nothing else is understood.
 fn check_conf_change(change: &RaftConfChange) -> Result<(), Unfit> {
     let [single] = &change.changes[..] else { return Err(Unfit::ConfChange) };
-    let known = single.raft_id != 0
-        && nuthatch_proto::internal::rpc::RaftConfChangeKind::try_from(single.kind).is_ok();
+    let known = single.raft_id != 0 && nuthatch_proto::rpc::RaftConfChangeKind::try_from(single.kind).is_ok();
     match known && change.transition == 0 && change.context.is_empty() {
         true => Ok(()),
         false => Err(Unfit::ConfChange),
@@ -231,7 +230,7 @@ fn conf_state_from_wire(wire: RaftConfState) -> ConfState {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::rpc::RaftConfChangeSingle;
+    use nuthatch_proto::rpc::RaftConfChangeSingle;
     use proptest::collection::vec;
     use proptest::prelude::*;
     use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};

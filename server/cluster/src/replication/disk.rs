@@ -4,7 +4,7 @@
 //! returns from is decided in `topology/change/recovery.rs`.
 
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, ReplicationOffset, ShardId};
-use nuthatch_proto::internal::rpc;
+use nuthatch_proto::rpc;
 use prost::Message;
 
 use super::position::{EpochStart, History, Log};

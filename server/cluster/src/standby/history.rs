@@ -7,8 +7,7 @@
 //! that collects a session's writes does not fail for ever.
 
 use nuthatch_proto::ids::{LogIndex, ShardId};
-use nuthatch_proto::internal::Issuer;
-use nuthatch_proto::position::{Point, Token};
+use nuthatch_proto::position::{Issuer, Point, Token};
 
 use super::pair::{Pair, Role, cluster_key};
 use crate::replication::freshness::Missing;

@@ -2,4 +2,4 @@
 
 use super::checkpoint::State;
 
-nuthatch_proto::internal::standby_messages!();
+nuthatch_proto::standby_messages!();

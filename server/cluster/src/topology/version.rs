@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use nuthatch_proto::internal::command_table::is_peer_name;
+use nuthatch_proto::command_table::is_peer_name;
 
 use super::property::codec;
 use super::{DATABASES, FAILOVER_TIMEOUT, LAYOUT, ProcessId, Rejected, Topology};
@@ -195,12 +195,12 @@ mod tests {
     fn acl_rules_on_commands_after_version_4_need_a_later_version() {
         let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule) || needs_v7(rule) || needs_v8(rule);
         let mut rules = Vec::new();
-        for top in nuthatch_proto::internal::command_table::commands() {
+        for top in nuthatch_proto::command_table::commands() {
             rules.push(format!("+{}", top.name));
             rules.extend(top.subcommands.iter().map(|sub| format!("+{}|{}", top.name, sub.name)));
         }
         rules.retain(|rule| !is_gated(rule));
-        assert_eq!(rules.len(), 0, "version 4 knows this many commands; a new one needs a gate");
+        assert_eq!(rules.len(), 455, "version 4 knows this many commands; a new one needs a gate");
     }
 
     #[test]

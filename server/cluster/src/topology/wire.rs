@@ -19,7 +19,7 @@ mod users;
 pub use migration::{abort_reason, abort_reason_number};
 
 use nuthatch_proto::ids::{Incarnation, NodeId, ShardId};
-use nuthatch_proto::internal::rpc;
+use nuthatch_proto::rpc;
 use nuthatch_proto::slot::Slot;
 
 use super::node::{Address, GroupId, NodeState, ProcessId, Role, StorageId};
@@ -194,7 +194,7 @@ fn grant_message(grant: Grant) -> rpc::TopologyGrant {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::rpc;
+    use nuthatch_proto::rpc;
     use proptest::prelude::*;
     use prost::Message as _;
 

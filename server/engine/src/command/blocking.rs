@@ -7,8 +7,8 @@
 //!
 //! What is popped, and how it is replied, is the families' business (`list/transfer`, `sorted_set/pop`).
 
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::args::MultiPop;

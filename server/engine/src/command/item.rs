@@ -1,4 +1,4 @@
-//! `MC.READ`, `MC.UPDATE` and `MC.WRITE`: the operations on [Memcached items](nuthatch_proto::internal::item).
+//! `MC.READ`, `MC.UPDATE` and `MC.WRITE`: the operations on [Memcached items](nuthatch_proto::item).
 //!
 //! The request brings the header of the item's next version, so an outcome follows from the data and the arguments alone.
 //! A changed item is written whole, which keeps it compressed. A string without a header, or a value of another type, is a miss,
@@ -7,11 +7,9 @@
 #[cfg(test)]
 mod tests;
 
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
-use nuthatch_proto::internal::item::{
-    Header, Kind, Operation, Options, RELATIVE_EXPIRY_MAX, Report, State, Status,
-};
+use nuthatch_proto::item::{Header, Kind, Operation, Options, RELATIVE_EXPIRY_MAX, Report, State, Status};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use smallvec::SmallVec;
 

@@ -20,7 +20,7 @@ mod write;
 
 use std::cell::Cell;
 
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::{CommandError, Handled, allocation, module};

@@ -5,8 +5,8 @@
 //! is there from the first call to the last is returned at least once. Slots whose gate is shut are passed over: their
 //! keys are served elsewhere.
 
+use nuthatch_proto::command_table::KeyspaceCommand;
 use nuthatch_proto::glob::{self, Case};
-use nuthatch_proto::internal::command_table::KeyspaceCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::SLOT_COUNT;
 

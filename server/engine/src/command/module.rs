@@ -1,6 +1,6 @@
 //! Refuses writes of module types until every node can read them.
 
-use nuthatch_proto::internal::command_table::{DataCommand, Flags};
+use nuthatch_proto::command_table::{DataCommand, Flags};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::{CommandError, Handled};

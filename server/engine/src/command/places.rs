@@ -3,7 +3,7 @@
 //! The command table says where keys stand for everybody who is not the engine; here the same is a closed match,
 //! because nearly every command has one key, and then nothing must be computed at all.
 
-use nuthatch_proto::internal::command_table::{DataCommand, stream_keys};
+use nuthatch_proto::command_table::{DataCommand, stream_keys};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
@@ -399,7 +399,7 @@ fn keys(command: DataCommand) -> Keys {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::command_table::{self, CommandSpec, Handler};
+    use nuthatch_proto::command_table::{self, CommandSpec, Handler};
     use nuthatch_proto::resp::args::OwnedArgs;
     use proptest::prelude::*;
 

@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;

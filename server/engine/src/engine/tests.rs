@@ -1,6 +1,6 @@
 //! Gates, counts and locks of the engine as a whole.
 
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::Protocol;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;

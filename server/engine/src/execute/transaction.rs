@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 

@@ -2,8 +2,8 @@
 
 mod indexes;
 
+use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 

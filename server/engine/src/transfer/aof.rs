@@ -8,7 +8,7 @@ mod manifest;
 
 use std::io::{self, BufRead};
 
-use nuthatch_proto::internal::command_table::{self, Flags, Handler};
+use nuthatch_proto::command_table::{self, Flags, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};

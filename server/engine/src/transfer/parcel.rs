@@ -4,8 +4,8 @@
 //! being lost is that the key is watched, as a transaction's keys are: the copy is then out of date, the key stays, and
 //! the caller sends it again.
 
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

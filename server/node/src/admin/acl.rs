@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use nuthatch_acl::{Selector, commands_in, file, full_name};
 use nuthatch_config::{Config, replace_private_file};
-use nuthatch_proto::internal::command_table::{Acl, lookup};
+use nuthatch_proto::command_table::{Acl, lookup};
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 

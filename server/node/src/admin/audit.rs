@@ -1,7 +1,7 @@
 //! Records security events: administrative commands in the audit log, denials and failed logins there and in ACL LOG.
 
 use nuthatch_acl::{Denial, full_name};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
 use super::{client, text};

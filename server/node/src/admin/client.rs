@@ -6,8 +6,8 @@
 
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_engine::TouchFlag;
+use nuthatch_proto::command_table::{CommandSpec, Handler, commands};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, commands};
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
@@ -195,7 +195,7 @@ pub(super) fn info(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// Brings what others see of the caller up to this very command: it is told only at the end of a batch.
 fn report_own(call: &Call<'_>) {
-    let spec = call.args.get(0).and_then(nuthatch_proto::internal::command_table::lookup);
+    let spec = call.args.get(0).and_then(nuthatch_proto::command_table::lookup);
     let spec = spec.and_then(|spec| call.args.get(1).and_then(|name| spec.subcommand(name)));
     call.session.client.report(crate::clients::Progress {
         now: call.now,
@@ -389,8 +389,7 @@ mod tests {
     #[test]
     fn commands_are_named_as_they_are_counted() {
         let place = |words: &[&str]| {
-            let spec =
-                nuthatch_proto::internal::command_table::lookup(words[0].as_bytes()).expect("a command");
+            let spec = nuthatch_proto::command_table::lookup(words[0].as_bytes()).expect("a command");
             let spec = words.get(1).map_or(spec, |w| spec.subcommand(w.as_bytes()).expect("a subcommand"));
             counters::place(spec)
         };

@@ -3,7 +3,7 @@
 //! These change the session and nothing else, so they run at once and on the connection's own task.
 
 use nuthatch_acl::{DEFAULT_USER, PasswordHash};
-use nuthatch_proto::internal::command_table::NodeCommand;
+use nuthatch_proto::command_table::NodeCommand;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 

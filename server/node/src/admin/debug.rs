@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use nuthatch_config::parse_memory;
 use nuthatch_engine::{EffectSink, Engine, NoEffects, Rng, Stats};
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::glob::{Case, matches};
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};

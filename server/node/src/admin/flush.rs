@@ -15,7 +15,7 @@ use std::time::Duration;
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_config::Settings;
 use nuthatch_engine::Engine;
-use nuthatch_proto::internal::command_table::KeyspaceCommand;
+use nuthatch_proto::command_table::KeyspaceCommand;
 use nuthatch_proto::resp::Args;
 use tokio::time::sleep;
 

@@ -23,8 +23,8 @@ pub(crate) mod system;
 use std::cell::OnceCell;
 
 use nuthatch_engine::{DatabaseStats, Report};
+use nuthatch_proto::command_table::{MODULES, Module};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{MODULES, Module};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 pub(crate) use self::commands::runnable_commands;

@@ -3,7 +3,7 @@
 //! LATEST, HISTORY, RESET, GRAPH and DOCTOR speak of the samples of `telemetry/events`; HISTOGRAM of the distributions
 //! that every command has (`telemetry/histogram`), in steps of powers of two, as Redis prints them.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, commands, lookup};
+use nuthatch_proto::command_table::{CommandSpec, Handler, commands, lookup};
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::Call;

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use nuthatch_lua::{ScriptFlags, Scripts};
-use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand, TransactionCommand, keys, lookup,
 };
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -10,7 +10,7 @@
 use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_cluster::routing::{Access, route};
 use nuthatch_cluster::topology::ClusterVersion;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
+use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -4,7 +4,7 @@
 //! client sent is repeated in an error as bytes, up to the first NUL and only in part, as Redis's formats do, so that an
 //! error line stays a short line.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler};
+use nuthatch_proto::command_table::{CommandSpec, Handler};
 use nuthatch_proto::resp::Args;
 
 /// How much of a request's words is repeated in an error.
@@ -78,7 +78,7 @@ pub(super) fn unknown_command(args: Args<'_>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::command_table::lookup;
+    use nuthatch_proto::command_table::lookup;
     use nuthatch_proto::resp::args::OwnedArgs;
 
     use super::*;

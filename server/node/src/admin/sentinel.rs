@@ -8,7 +8,7 @@ mod commands;
 use nuthatch_cluster::standby::pair::Role as PairRole;
 use nuthatch_cluster::topology::{Layout, Role};
 use nuthatch_cluster::views::sentinel::{NoPrimary, Service};
-use nuthatch_proto::internal::command_table::NodeCommand;
+use nuthatch_proto::command_table::NodeCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use self::commands::Subcommand;

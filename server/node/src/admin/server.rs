@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use nuthatch_proto::REDIS_VERSION;
-use nuthatch_proto::internal::command_table::MODULES;
+use nuthatch_proto::command_table::MODULES;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 

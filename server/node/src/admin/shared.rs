@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::topology::{Property, Rejected, ScriptRecords, Topology, TopologyChange, property};
 use nuthatch_config::Config;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
+use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
 use nuthatch_proto::resp::Args;
 
 use super::acl::edit;

@@ -2,7 +2,7 @@
 //!
 //! They are kept by `telemetry/slowlog`; here they are only counted, listed and forgotten.
 
-use nuthatch_proto::internal::command_table::NodeCommand;
+use nuthatch_proto::command_table::NodeCommand;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 

@@ -9,8 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::process::ExitCode;
 
-use nuthatch_config::internal::Program;
-use nuthatch_config::{Config, Settings};
+use nuthatch_config::{Config, Program, Settings};
 use serde_json::json;
 
 use crate::cluster::control::seed_address;
@@ -41,7 +40,7 @@ pub(super) enum Command {
 pub(super) fn run(Command::Check { file, json, redis_server, options }: &Command) -> ExitCode {
     let arguments: Vec<_> = [file].into_iter().chain(options).cloned().collect();
     let program = if *redis_server { Program::RedisServer } else { Program::Server };
-    let (config, errors) = Config::check_for(program, &arguments);
+    let (config, errors) = Config::check(program, &arguments);
     let (mut errors, mut warnings): (Vec<_>, Vec<_>) =
         (errors.iter().map(ToString::to_string).collect(), Vec::new());
     if let Some(config) = &config {

@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-use nuthatch_config::internal::Program;
-use nuthatch_config::{Config, Request, reference};
+use nuthatch_config::{Config, Program, Request, reference};
 
 use super::{fail, say};
 use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
@@ -18,7 +17,7 @@ const USAGE: &str = "Usage: nuthatch server [file] [-] [--option value ...]\n\nO
 /// `version` is what `--version` prints.
 pub(super) fn run(arguments: &[String], program: Program, version: &str) -> ExitCode {
     code_pages::limit_fault_around();
-    let config = match Config::from_arguments_of(program, arguments) {
+    let config = match Config::from_arguments(program, arguments) {
         Ok(Request::Run(config)) => *config,
         Ok(Request::Version) => return say(version),
         Ok(Request::Help) => return say(&format!("{USAGE}{}", reference::help())),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
+use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
@@ -146,8 +146,8 @@ fn escape(line: &mut Vec<u8>, bytes: &[u8]) {
 mod tests {
     use std::net::SocketAddr;
 
+    use nuthatch_proto::command_table::lookup;
     use nuthatch_proto::ids::Timestamp;
-    use nuthatch_proto::internal::command_table::lookup;
     use nuthatch_proto::resp::args::OwnedArgs;
 
     use super::*;

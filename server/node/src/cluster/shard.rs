@@ -17,7 +17,7 @@ use nuthatch_cluster::replication::position::Log;
 use nuthatch_cluster::replication::{HandoverBlocker, Outcome, Role};
 use nuthatch_cluster::topology::GroupId;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ReplicationOffset, ShardId};
-use nuthatch_proto::internal::rpc::{MigrationAnswer, MigrationFrame, MigrationGreeting};
+use nuthatch_proto::rpc::{MigrationAnswer, MigrationFrame, MigrationGreeting};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;

@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, lookup,
-};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, lookup};
 use nuthatch_proto::resp::Args;
 
 use super::command::{Command, first_slot};

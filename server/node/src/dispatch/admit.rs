@@ -11,7 +11,7 @@ mod standby;
 use std::sync::atomic::Ordering;
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand, TransactionCommand,
 };
 use nuthatch_proto::redirect::Redirect;

@@ -11,7 +11,7 @@
 use nuthatch_budget::Demand;
 use nuthatch_engine::Engine;
 use nuthatch_engine::libraries::{Conflicts, Edit};
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, FindKeys, Flags, Handler, NodeCommand, Routing, TransactionCommand, keys,
 };
 use nuthatch_proto::resp::args::OwnedArgs;

@@ -3,9 +3,7 @@
 //! A request that begins as the one before it did ([`nuthatch_proto::resp::Head`]) asks for the same, which is then not found
 //! out again. So nothing here may depend on any other argument than the name, nor on the client or the time.
 
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, DataCommand, Flags, Group, Handler, keys, lookup,
-};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Group, Handler, keys, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 

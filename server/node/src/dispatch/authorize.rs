@@ -3,7 +3,7 @@
 //! A blocked command is checked again by its `Letterbox`. For a user without restrictions each check is one branch.
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 
 use super::command::{Command, Origin};
 use super::env::Env;

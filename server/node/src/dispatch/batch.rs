@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use nuthatch_engine::OnBusy;
-use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Handler};
-use nuthatch_proto::internal::item::Header;
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Handler};
+use nuthatch_proto::item::Header;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::account::{Account, Tally};

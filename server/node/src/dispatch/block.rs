@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_cluster::forwarding::annotation::Annotation;
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 

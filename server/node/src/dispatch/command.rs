@@ -2,7 +2,7 @@
 
 use nuthatch_engine::{HeldBack, Reservation, Transaction};
 use nuthatch_lua::Progress;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, TransactionCommand, keys};
+use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, TransactionCommand, keys};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 

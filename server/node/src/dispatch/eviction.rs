@@ -20,8 +20,8 @@ use std::mem;
 
 use nuthatch_budget::Admission;
 use nuthatch_engine::{Chart, Demand, Engine, Evicted, Eviction};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 

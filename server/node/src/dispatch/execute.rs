@@ -2,7 +2,7 @@
 
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Context, OnBusy, Report};
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, KeyspaceCommand, NodeCommand, Traits, keys,
 };
 use nuthatch_proto::redirect::Redirect;

@@ -16,9 +16,7 @@ use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Settings;
 use nuthatch_lua::Digest;
-use nuthatch_proto::internal::command_table::{
-    Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand,
-};
+use nuthatch_proto::command_table::{Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::KeysInUse;
+use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::sync::{Notify, oneshot};

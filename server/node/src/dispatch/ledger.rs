@@ -10,8 +10,8 @@
 //! commands were; one that ran none on data says nothing of it.
 
 use nuthatch_cluster::replication::answer::Stake;
+use nuthatch_proto::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 use nuthatch_proto::resp::{Args, Attachments};
 
@@ -322,7 +322,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use nuthatch_cluster::replication::answer::UNKNOWN;
-    use nuthatch_proto::internal::command_table::lookup;
+    use nuthatch_proto::command_table::lookup;
     use nuthatch_proto::resp::args::OwnedArgs;
 
     use super::*;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nuthatch_budget::{Demand, Load};
 use nuthatch_engine::Evicted;
-use nuthatch_proto::internal::command_table::{keys, lookup};
+use nuthatch_proto::command_table::{keys, lookup};
 use nuthatch_proto::resp::Args;
 use tokio::task::yield_now;
 use tokio::time::timeout;

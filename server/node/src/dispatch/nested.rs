@@ -4,7 +4,7 @@
 //! so it cannot be deferred. Instead its thread unlocks the slots, which stay reserved, frees the memory and runs the command again.
 
 use nuthatch_engine::{HeldBack, OnBusy};
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, keys,
 };
 use nuthatch_proto::redirect::Redirect;

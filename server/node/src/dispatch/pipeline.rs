@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use nuthatch_budget::{Demand, SHORT_REPLY};
 use nuthatch_cluster::forwarding::control;
 use nuthatch_engine::OnBusy;
-use nuthatch_proto::internal::command_table::{Flags, Handler};
+use nuthatch_proto::command_table::{Flags, Handler};
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 
 use super::account::{self, Span};

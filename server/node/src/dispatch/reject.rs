@@ -1,7 +1,7 @@
 //! Counts and answers a [`Refusal`].
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, Routing, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Handler, Routing, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 

@@ -1,6 +1,6 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::batch::Batch;

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use nuthatch_acl::Resolved;
-use nuthatch_proto::internal::command_table::{CommandSpec, lookup};
+use nuthatch_proto::command_table::{CommandSpec, lookup};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 

@@ -11,7 +11,7 @@ use nuthatch_cluster::routing::{Access, Route, route};
 use nuthatch_cluster::topology::SlotRange;
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, Refused};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, keys};
+use nuthatch_proto::command_table::{CommandSpec, Flags, keys};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;

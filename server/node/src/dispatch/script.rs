@@ -17,7 +17,7 @@ use std::mem;
 use nuthatch_acl::Dialect;
 use nuthatch_engine::{Conflict, Refused};
 use nuthatch_lua::{Invocation, Outcome};
-use nuthatch_proto::internal::command_table::ScriptCommand;
+use nuthatch_proto::command_table::ScriptCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use self::host::Commands;

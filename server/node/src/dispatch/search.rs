@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use nuthatch_budget::RESERVED_FROM;
 use nuthatch_engine::{Conflict, Context, Documents, Engine, HeldBack};
+use nuthatch_proto::command_table::{DataCommand, Flags};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{DataCommand, Flags};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use nuthatch_config::{Config, Request};
+use nuthatch_config::{Config, Program, Request};
 use nuthatch_engine::{Engine, EngineOptions};
 use nuthatch_proto::resp::Decoder;
 
@@ -17,7 +17,9 @@ use crate::sys::clock;
 const SETUP: &str = "MSET a 0 b 0; RPUSH list 1 2; SELECT 1; SET a 0";
 
 fn node() -> Arc<Node> {
-    let Ok(Request::Run(config)) = Config::from_arguments(&[]) else { panic!("the defaults are valid") };
+    let Ok(Request::Run(config)) = Config::from_arguments(Program::Server, &[]) else {
+        panic!("the defaults are valid")
+    };
     let engine = Arc::new(Engine::new(EngineOptions { databases: 2, in_cluster: false, hash_seed: 1 }));
     let node = Node::new(
         *config,

@@ -1,6 +1,6 @@
 //! The commands of a client with CLIENT TRACKING on. [`crate::clients::tracking`] explains the order of the steps.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, NodeCommand, keys};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, keys};
 use nuthatch_proto::resp::Args;
 
 use super::env::Env;

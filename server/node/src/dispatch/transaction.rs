@@ -17,7 +17,7 @@
 
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, HeldBack, Transaction, Watching};
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Handler, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use nuthatch_acl::Renames;
 use nuthatch_engine::{Awaited, NewScore, Sought};
-use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Group, Handler, keys, lookup};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Group, Handler, keys, lookup};
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Head, Limits, ProtocolError, Span};
 use nuthatch_proto::slot::Slot;
 

@@ -379,8 +379,8 @@ impl EffectSink for Tap {
 #[cfg(test)]
 mod tests {
     use nuthatch_engine::{Context, Engine, EngineOptions, Rng, Stats};
+    use nuthatch_proto::command_table::DataCommand;
     use nuthatch_proto::ids::Timestamp;
-    use nuthatch_proto::internal::command_table::DataCommand;
     use nuthatch_proto::resp::args::OwnedArgs;
     use nuthatch_proto::resp::{Protocol, ReplyWriter};
 

@@ -13,7 +13,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
-use nuthatch_proto::internal::rpc::{DatabaseReport, InspectRequest, InspectResponse, LoadSample};
+use nuthatch_proto::rpc::{DatabaseReport, InspectRequest, InspectResponse, LoadSample};
 use nuthatch_proto::slot::SLOT_COUNT;
 use serde_json::{Map, Value, json};
 

@@ -230,14 +230,14 @@ fn prepare(stream: &Accepted, keepalive: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_config::{Config, Request};
+    use nuthatch_config::{Config, Program, Request};
 
     use super::*;
     use crate::transport::bind::listen;
 
     fn settings(arguments: &[&str]) -> Settings {
         let arguments: Vec<_> = arguments.iter().map(|&a| a.to_owned()).collect();
-        match Config::from_arguments(&arguments) {
+        match Config::from_arguments(Program::Server, &arguments) {
             Ok(Request::Run(config)) => Settings::clone(&config.settings()),
             other => panic!("{other:?}"),
         }

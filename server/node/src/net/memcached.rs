@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use nuthatch_acl::PasswordHash;
 use nuthatch_budget::{RESERVED_FROM, Share};
 use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
-use nuthatch_proto::internal::item::Header;
+use nuthatch_proto::item::Header;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::socket::is_worth_running;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::{Migration, MigrationId};
 use nuthatch_engine::{DatabaseStats, DatabaseUsage};
-use nuthatch_proto::internal::rpc::{
+use nuthatch_proto::rpc::{
     DatabaseReport, DatabaseReports, HotKey, InsightReport, InspectRequest, InspectResponse, KeyGroup,
     MigrationReport, NodeReport, ReplicaLag, ResidentMemory, SlowCommandReport,
 };

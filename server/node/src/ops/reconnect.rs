@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_proto::internal::command_table::{Handler, NodeCommand};
+use nuthatch_proto::command_table::{Handler, NodeCommand};
 use tokio::time::sleep;
 
 use crate::clients::NO_COMMAND;

@@ -9,8 +9,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use nuthatch_config::Settings;
-use nuthatch_config::internal::Program;
+use nuthatch_config::{Program, Settings};
 use nuthatch_storage::{Loader, Origin, follow_links, remove_unfinished, remove_unfinished_of};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;

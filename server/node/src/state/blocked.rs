@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::{Mailbox, Outcome, Wait};
+use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;

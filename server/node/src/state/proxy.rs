@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 
 use nuthatch_cluster::forwarding::entry::{Outages, Parts, Repeat};
 use nuthatch_lua::Digest;
+use nuthatch_proto::command_table::{Merge, Targets};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::command_table::{Merge, Targets};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;

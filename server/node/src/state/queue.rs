@@ -3,7 +3,7 @@
 //! It runs nothing and answers nothing; `transaction` does.
 
 use nuthatch_engine::{Engine, Places};
-use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Group, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -148,7 +148,7 @@ pub(crate) const NO_SLOT: Slot = Slot::new(0).expect("0 is a slot");
 #[cfg(test)]
 mod tests {
     use nuthatch_engine::{Context, EngineOptions, Gate, NoEffects, Refused, Rng, Stats};
-    use nuthatch_proto::internal::command_table::lookup;
+    use nuthatch_proto::command_table::lookup;
 
     use super::*;
     use crate::sys::clock;

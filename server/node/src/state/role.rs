@@ -14,7 +14,7 @@ mod standing;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nuthatch_config::ReplicationSettings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -250,7 +250,7 @@ fn reads(spec: &CommandSpec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::command_table::lookup;
+    use nuthatch_proto::command_table::lookup;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::{Topology, property};
-use nuthatch_proto::internal::SlotSet;
+use nuthatch_proto::slot::SlotSet;
 use nuthatch_search::{
     Cursors, Definitions, Edit, Index, Merge, Request, Round, Scan, Schema, Survey, Sweep,
 };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use nuthatch_acl::{DEFAULT_USER, Denial};
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_engine::Engine;
-use nuthatch_proto::internal::command_table::CommandSpec;
+use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use self::auth::Auth;

@@ -1,6 +1,6 @@
 //! How a request of the proxy port was split by slot, which is how its replies are put together again.
 
-use nuthatch_proto::internal::command_table::Merge;
+use nuthatch_proto::command_table::Merge;
 
 #[derive(Debug)]
 pub(crate) enum Split {

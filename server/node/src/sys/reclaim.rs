@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use nuthatch_budget::{Event, Limits, ProcessState, Report, Share, UNLIMITED};
-use nuthatch_config::internal::{CgroupUsage, MemoryLimit, Reading};
-use nuthatch_config::{Config, MemoryRules, Settings, SystemMemory};
+use nuthatch_config::{CgroupUsage, Config, MemoryLimit, MemoryRules, Reading, Settings, SystemMemory};
 use nuthatch_engine::{Among, Compressor, Engine, Rng};
 use parking_lot::Mutex;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nuthatch_engine::Stats;
 use nuthatch_memcached::Counter as MemcachedCounter;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler};
+use nuthatch_proto::command_table::{CommandSpec, Handler};
 
 use super::histogram::Histogram;
 use super::hot_keys::Sampler;
@@ -345,7 +345,7 @@ impl Sums {
 mod tests {
     use std::collections::HashMap;
 
-    use nuthatch_proto::internal::command_table::commands;
+    use nuthatch_proto::command_table::commands;
 
     use super::*;
 

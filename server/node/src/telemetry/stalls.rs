@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use nuthatch_proto::internal::command_table::{CommandSpec, commands};
+use nuthatch_proto::command_table::{CommandSpec, commands};
 use parking_lot::Mutex;
 
 use super::totals::Total;

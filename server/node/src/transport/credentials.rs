@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nuthatch_cluster::topology::Topology;
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::rpc::{PeerCredentials, PeerLogin};
+use nuthatch_proto::rpc::{PeerCredentials, PeerLogin};
 use parking_lot::RwLock;
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};

@@ -244,8 +244,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::rpc::primary_frame::Frame;
-    use nuthatch_proto::internal::rpc::{PrimaryFrame, ReplicationAppend};
+    use nuthatch_proto::rpc::primary_frame::Frame;
+    use nuthatch_proto::rpc::{PrimaryFrame, ReplicationAppend};
     use tokio::io::{DuplexStream, duplex};
 
     use super::*;

@@ -14,9 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use foldhash::fast::RandomState;
 use nuthatch_cluster::forwarding::entry::Floors;
-use nuthatch_cluster::forwarding::frame::WINDOW;
+use nuthatch_cluster::forwarding::frame::{Frame, WINDOW};
 use nuthatch_cluster::forwarding::receipts::Floor;
-use nuthatch_proto::internal::forwarding::Frame;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

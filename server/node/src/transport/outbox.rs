@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nuthatch_cluster::topology::RaftId;
-use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind, RaftRequest};
+use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind, RaftRequest};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::runtime::Handle;

@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use nuthatch_cluster::topology::Address;
-use nuthatch_proto::internal::rpc::cluster_client::ClusterClient;
-use nuthatch_proto::internal::rpc::database_inspection_client::DatabaseInspectionClient;
-use nuthatch_proto::internal::rpc::inspection_client::InspectionClient;
-use nuthatch_proto::internal::rpc::{DatabaseReports, InspectRequest, InspectResponse, NodeAddress};
+use nuthatch_proto::rpc::cluster_client::ClusterClient;
+use nuthatch_proto::rpc::database_inspection_client::DatabaseInspectionClient;
+use nuthatch_proto::rpc::inspection_client::InspectionClient;
+use nuthatch_proto::rpc::{DatabaseReports, InspectRequest, InspectResponse, NodeAddress};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
@@ -341,7 +341,7 @@ mod tests {
         let address = PeerAddress::new("127.0.0.1", socket.local_addr().unwrap().port());
         drop(socket);
         let peers = Peers::new(Arc::default(), None);
-        let request = nuthatch_proto::internal::rpc::ProbeRequest::default();
+        let request = nuthatch_proto::rpc::ProbeRequest::default();
         let call = peers
             .call(&address, Duration::from_secs(5), |mut client| async move { client.probe(request).await });
         let error = call.await.unwrap_err();
@@ -357,7 +357,7 @@ mod tests {
         let address = PeerAddress::new("127.0.0.1", listener.local_addr().unwrap().port());
         let source = IpAddr::from([127, 0, 0, 9]);
         let peers = Peers::new(Arc::default(), Some(source));
-        let request = nuthatch_proto::internal::rpc::ProbeRequest::default();
+        let request = nuthatch_proto::rpc::ProbeRequest::default();
         let call = peers
             .call(&address, Duration::from_secs(20), |mut client| async move { client.probe(request).await });
         tokio::select! {

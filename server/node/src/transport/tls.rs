@@ -129,7 +129,7 @@ fn warnings(
     server: Option<&Identity>,
     client: Option<&Identity>,
 ) -> Vec<(&'static str, String)> {
-    let unusable = files.roots.iter().flat_map(nuthatch_tls::internal::unusable_authorities);
+    let unusable = files.roots.iter().flat_map(nuthatch_tls::unusable_authorities);
     let mut warnings: Vec<_> =
         unusable.map(|problem| ("A TLS CA cannot be used as an issuer", problem)).collect();
     if let Some(problem) = files.roots.iter().rev().find_map(Pem::authority_problem) {

@@ -174,7 +174,9 @@ fn a_save_that_fails_harms_nothing_and_a_damaged_file_is_not_started_with() {
         "0",
     ];
     let arguments: Vec<_> = arguments.iter().map(|&word| word.to_owned()).collect();
-    let Ok(Request::Run(config)) = Config::from_arguments(&arguments) else { panic!("arguments") };
+    let Ok(Request::Run(config)) = Config::from_arguments(Program::Server, &arguments) else {
+        panic!("arguments")
+    };
     let error = Prepared::new(*config).err().expect("no start").to_string();
     assert!(
         error.contains("it is cut off after 11 bytes") && error.contains("move the file away"),

@@ -9,8 +9,8 @@ use std::{fs, io};
 use nuthatch_engine::{
     Context, Effect, EffectSink, Engine, EngineOptions, Rng, SlotDigest, SnapshotSink, Stats, record,
 };
+use nuthatch_proto::command_table::{self, Handler};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{self, Handler};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

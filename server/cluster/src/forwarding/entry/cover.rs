@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::SlotSet;
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::slot::{Slot, SlotSet};
 
 use crate::forwarding::control::Control;
 use crate::forwarding::replies::{elements, string};

@@ -101,7 +101,7 @@ impl Group {
                 let (from, to) = (message.from, message.to);
                 if let Some((_, machine)) = self.nodes.get_mut(&to) {
                     _ = machine.step(message);
-                    if kind == nuthatch_proto::internal::rpc::RaftMessageKind::Snapshot {
+                    if kind == nuthatch_proto::rpc::RaftMessageKind::Snapshot {
                         self.nodes.get_mut(&from).expect("the sender").1.report_snapshot(RaftId(to), true);
                     }
                 }
@@ -586,7 +586,7 @@ fn the_trail_leads_from_an_earlier_topology_to_the_present_one_or_nowhere() {
 
 #[test]
 fn an_unknown_kind_of_change_halts_every_member_before_the_entry() {
-    use nuthatch_proto::internal::rpc;
+    use nuthatch_proto::rpc;
     let (mut group, ids) = Group::of_three();
     let before = group.at(1).status().applied;
     let changes = vec![rpc::TopologyChange { kind: None }];

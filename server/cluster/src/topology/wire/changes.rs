@@ -3,8 +3,7 @@
 //! A change read from bytes is well-formed, not legal: whether it may be made is decided when it is applied.
 
 use nuthatch_proto::ids::Incarnation;
-use nuthatch_proto::internal::rpc;
-use nuthatch_proto::internal::rpc::topology_change as kinds;
+use nuthatch_proto::rpc::{self, topology_change as kinds};
 use prost::Message;
 
 use super::super::ClusterVersion;

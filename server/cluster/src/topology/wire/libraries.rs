@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::{TopologyLibraries, TopologyLibrary, topology_change as kinds};
+use nuthatch_proto::rpc::{TopologyLibraries, TopologyLibrary, topology_change as kinds};
 
 use super::super::{LibraryRecords, LibraryUpdate};
 use crate::topology::TopologyChange;

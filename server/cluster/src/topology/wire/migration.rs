@@ -1,8 +1,9 @@
 //! Migrations, and their changes, as messages.
 
 use nuthatch_proto::ids::Epoch;
-use nuthatch_proto::internal::rpc::topology_change as kinds;
-use nuthatch_proto::internal::rpc::{self, TopologyAbortReason as Reason, TopologyMigrationState as State};
+use nuthatch_proto::rpc::{
+    self, TopologyAbortReason as Reason, TopologyMigrationState as State, topology_change as kinds,
+};
 
 use super::super::migration::{AbortReason, Migration, MigrationId, MigrationState};
 use super::DecodeError;

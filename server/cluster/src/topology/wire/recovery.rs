@@ -3,8 +3,7 @@
 //! A copy is an optional field of the registration, so a restarted node can send it before it knows the cluster version.
 
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffset, ShardId};
-use nuthatch_proto::internal::rpc;
-use nuthatch_proto::internal::rpc::topology_change as kinds;
+use nuthatch_proto::rpc::{self, topology_change as kinds};
 
 use super::super::{Address, CopyReport, Grant, ProcessId, Restarted, StorageId};
 use super::{DecodeError, grant_message, required_grant};

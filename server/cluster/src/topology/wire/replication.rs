@@ -5,7 +5,7 @@
 //! a change without its lives, is no change.
 
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
-use nuthatch_proto::internal::rpc::topology_change as kinds;
+use nuthatch_proto::rpc::topology_change as kinds;
 
 use super::super::shard::Grant;
 use super::{DecodeError, grant_message};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nuthatch_proto::internal::rpc::TopologyScripts;
+use nuthatch_proto::rpc::TopologyScripts;
 
 use crate::topology::ScriptRecords;
 

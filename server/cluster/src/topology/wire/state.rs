@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex};
-use nuthatch_proto::internal::rpc;
+use nuthatch_proto::rpc;
 use prost::Message;
 
 use super::super::node::{Node, RaftId};

@@ -1,7 +1,7 @@
 //! ACL users and their changes as messages.
 
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::{TopologyUser, topology_change as kinds};
+use nuthatch_proto::rpc::{TopologyUser, topology_change as kinds};
 
 use super::super::{UserRecord, UserRecords, UserUpdate};
 use crate::topology::TopologyChange;

@@ -1,6 +1,6 @@
 //! What the Memcached port cannot show: effects, foreign values, and the limits of each command.
 
-use nuthatch_proto::internal::item::{Header, Kind, Operation, Options, State};
+use nuthatch_proto::item::{Header, Kind, Operation, Options, State};
 
 use crate::testing::Bench;
 

@@ -3,7 +3,7 @@
 //! Redis finds all matches and then changes them one after the other, so a repeated match changes twice. It also takes
 //! arguments that clients cannot use here. Paths, arithmetic and JSON.DEL look at the dialect themselves. Nobody reads the replies.
 
-use nuthatch_proto::internal::command_table::DataCommand as C;
+use nuthatch_proto::command_table::DataCommand as C;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 

@@ -1,6 +1,6 @@
 //! The JSON commands: replies recorded from Redis, overlapping matches, limits and effects.
 
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;

@@ -1,7 +1,7 @@
 //! What all module types share: generic commands, stored formats, and the files of Redis.
 
+use nuthatch_proto::command_table::{Handler, commands};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{Handler, commands};
 
 use super::*;
 use crate::aof;

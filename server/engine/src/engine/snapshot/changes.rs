@@ -2,8 +2,8 @@
 //!
 //! Saying too much is safe, and only saves more at once. Commands that are not named here may change any of their keys in any way.
 
+use nuthatch_proto::command_table::{DataCommand as C, Flags};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{DataCommand as C, Flags};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
 

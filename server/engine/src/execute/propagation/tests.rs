@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
+use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -84,7 +84,7 @@ impl Primary {
         let args: OwnedArgs = text.split(' ').collect();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-        let spec = nuthatch_proto::internal::command_table::lookup(args.as_args().at(0)).expect("a command");
+        let spec = nuthatch_proto::command_table::lookup(args.as_args().at(0)).expect("a command");
         self.with(|engine, cx| match spec.handler {
             Handler::Keyspace(command) => {
                 engine.execute_keyspace(cx, db, command, args.as_args(), &mut reply)

@@ -5,8 +5,8 @@
 //! random choice or the order of a set in it is not, and none that may wait. RESTORE is, with its deadline made absolute,
 //! unless its payload may be too new for a replica.
 
+use nuthatch_proto::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{DataCommand, Flags, KeyspaceCommand};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
 

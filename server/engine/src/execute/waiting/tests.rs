@@ -440,7 +440,7 @@ fn timeouts_are_seconds() {
 
 #[test]
 fn every_command_that_blocks_waits() {
-    use nuthatch_proto::internal::command_table::{Flags, Group, Handler, commands};
+    use nuthatch_proto::command_table::{Flags, Group, Handler, commands};
     for spec in
         commands().iter().filter(|spec| spec.flags.contains(Flags::BLOCKING) && spec.group != Group::Stream)
     {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -111,7 +111,7 @@ impl Node {
             }
             Handler::Data(_) | Handler::Container => {
                 let (command, slot) = row(args);
-                if spec.flags.contains(nuthatch_proto::internal::command_table::Flags::BLOCKING) {
+                if spec.flags.contains(nuthatch_proto::command_table::Flags::BLOCKING) {
                     let asked = (command, args, slot);
                     engine
                         .execute_or_wait(cx, db, asked, Arc::new(Silent), &mut reply)

@@ -7,7 +7,7 @@
 
 use nuthatch_cluster::topology::{NodeState, SlotRange, TopologyChange};
 use nuthatch_engine::OnBusy;
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand};
+use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::Refusal;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use nuthatch_proto::internal::command_table::DataCommand;
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;

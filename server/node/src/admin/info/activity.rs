@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nuthatch_proto::internal::command_table::lookup;
+use nuthatch_proto::command_table::lookup;
 
 use super::{Page, Source, system};
 use crate::clients::Limit;

@@ -3,7 +3,7 @@
 //! A line appears when the command or the error first does. Subcommands are named `container|name`, as in Redis. The sums
 //! are those of all threads, since the start or the last CONFIG RESETSTAT.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, commands};
+use nuthatch_proto::command_table::{CommandSpec, Handler, commands};
 
 use super::{Page, Source};
 use crate::admin::latency::with_subcommands;

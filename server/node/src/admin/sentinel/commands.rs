@@ -3,7 +3,7 @@
 //! SENTINEL has no row in the command table, because the other ports must not know it. It is audited and counted as the
 //! CLUSTER subcommand that does the same job. The `acl` crate tells the two apart by the request's words.
 
-use nuthatch_proto::internal::command_table::{CommandSpec, Handler, NodeCommand, lookup};
+use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, lookup};
 use nuthatch_proto::resp::Args;
 
 use crate::admin::resolve::{self, unknown_command, unknown_subcommand, wrong_number};

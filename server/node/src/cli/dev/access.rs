@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nuthatch_client::Builder;
-use nuthatch_config::internal::MemoryLimit;
-use nuthatch_config::{Config, Request, SystemMemory};
+use nuthatch_config::{Config, MemoryLimit, Program, Request, SystemMemory};
 use nuthatch_tls::{Connector, authority};
 use parking_lot::Mutex;
 
@@ -58,7 +57,7 @@ impl Access {
         let mut words = access.listen_options(port);
         words.extend(["--cluster-enabled", "yes", "--dir", &dir.to_string_lossy()].map(str::to_owned));
         words.extend_from_slice(options);
-        if let Request::Run(config) = Config::from_arguments(&words)? {
+        if let Request::Run(config) = Config::from_arguments(Program::Server, &words)? {
             let settings = config.settings();
             access.password.clone_from(&settings.requirepass);
             access.bind = config.configured_value("bind");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nuthatch_proto::glob::{Case, matches};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::rpc::MissedMessages;
+use nuthatch_proto::rpc::MissedMessages;
 
 use super::{Kind, Pubsub};
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use nuthatch_acl::{Options, User};
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use parking_lot::Mutex;
 

@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use nuthatch_acl::{DEFAULT_USER, PasswordHash};
 use nuthatch_cluster::topology::{ClusterVersion, GroupId};
-use nuthatch_proto::internal::command_table::lookup;
-use nuthatch_proto::internal::rpc::PeerLogin;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::rpc::PeerLogin;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use tonic::service::Interceptor;

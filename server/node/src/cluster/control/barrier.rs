@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::{NodeState, Role};
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::ProbeResponse;
+use nuthatch_proto::rpc::ProbeResponse;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -6,10 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::frame::{Frame, Hello};
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::forwarding::{Frame, Hello};
-use nuthatch_proto::internal::rpc::AnnounceFailoverRequest;
+use nuthatch_proto::rpc::AnnounceFailoverRequest;
 use subtle::ConstantTimeEq;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;

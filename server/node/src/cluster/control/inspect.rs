@@ -4,11 +4,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use nuthatch_cluster::topology::{ClusterVersion, Node};
-use nuthatch_proto::internal::rpc::database_inspection_server::{
-    DatabaseInspection, DatabaseInspectionServer,
-};
-use nuthatch_proto::internal::rpc::inspection_server::{Inspection, InspectionServer};
-use nuthatch_proto::internal::rpc::{DatabaseReports, InspectRequest, InspectResponse};
+use nuthatch_proto::rpc::database_inspection_server::{DatabaseInspection, DatabaseInspectionServer};
+use nuthatch_proto::rpc::inspection_server::{Inspection, InspectionServer};
+use nuthatch_proto::rpc::{DatabaseReports, InspectRequest, InspectResponse};
 use tonic::{Request, Response, Status};
 
 use super::MetadataHandle;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::migration_frame::Frame;
-use nuthatch_proto::internal::rpc::{MigrationAnswer, MigrationFrame};
+use nuthatch_proto::rpc::migration_frame::Frame;
+use nuthatch_proto::rpc::{MigrationAnswer, MigrationFrame};
 use nuthatch_storage::ClockReading;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

@@ -13,7 +13,7 @@ use nuthatch_cluster::metadata::membership::voters_for;
 use nuthatch_cluster::topology::change::rebuild::Survivor;
 use nuthatch_cluster::topology::{Address, Node, ProcessId, Rejected, Role, Topology};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::{SurveyRequest, SurveyResponse};
+use nuthatch_proto::rpc::{SurveyRequest, SurveyResponse};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

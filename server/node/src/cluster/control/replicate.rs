@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_proto::internal::rpc::ReplicaFrame;
-use nuthatch_proto::internal::rpc::replica_frame::Frame;
+use nuthatch_proto::rpc::ReplicaFrame;
+use nuthatch_proto::rpc::replica_frame::Frame;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 

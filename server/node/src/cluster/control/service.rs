@@ -17,8 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome, Proposal, TopologyChange};
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
-use nuthatch_proto::internal::rpc::cluster_server::{Cluster, ClusterServer};
-use nuthatch_proto::internal::rpc::{
+use nuthatch_proto::rpc::cluster_server::{Cluster, ClusterServer};
+use nuthatch_proto::rpc::{
     AnnounceFailoverRequest, AnnounceFailoverResponse, BeatRequest, BeatResponse, FenceRequest,
     FenceResponse, HandOverRequest, HandOverResponse, InviteRequest, InviteResponse, JoinRequest,
     JoinResponse, MigrationFrame, ProbeRequest, ProbeResponse, ProposeRequest, ProposeResponse,

@@ -23,7 +23,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::{MissedMessages, PublishRequest, PublishedMessage};
+use nuthatch_proto::rpc::{MissedMessages, PublishRequest, PublishedMessage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;

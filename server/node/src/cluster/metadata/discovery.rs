@@ -14,7 +14,7 @@ use std::time::Duration;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{MAX_NODES, Node, Topology};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::{MemberAddress, NodeAddress, ProbeRequest, ProbeResponse};
+use nuthatch_proto::rpc::{MemberAddress, NodeAddress, ProbeRequest, ProbeResponse};
 use tokio::time::timeout;
 
 use super::join::resolve;

@@ -30,7 +30,7 @@ use nuthatch_cluster::topology::{
     SlotRange, Topology, property,
 };
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind};
+use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::Receiver;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::{CopyReport, Node, ProcessId, Proposal, Rejected, Topology, TopologyChange};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::ProbeResponse;
+use nuthatch_proto::rpc::ProbeResponse;
 use tokio::time::timeout;
 
 use super::Members;

@@ -23,7 +23,7 @@ use nuthatch_cluster::metadata::pacing::{Pacer, STREAM_HEARTBEAT_MS};
 use nuthatch_cluster::metadata::{Halt, Trail};
 use nuthatch_cluster::topology::{DecodeError, GroupId, RaftId, Role, Topology};
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::{WatchRequest, WatchResponse};
+use nuthatch_proto::rpc::{WatchRequest, WatchResponse};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;

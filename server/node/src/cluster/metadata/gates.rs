@@ -328,8 +328,8 @@ pub(super) mod tests {
         Address, Grant, GroupId, Joiner, ProcessId, Role, StorageId, TopologyChange,
     };
     use nuthatch_engine::{EngineOptions, NoEffects};
+    use nuthatch_proto::command_table::DataCommand;
     use nuthatch_proto::ids::LogIndex;
-    use nuthatch_proto::internal::command_table::DataCommand;
     use nuthatch_proto::resp::args::OwnedArgs;
     use nuthatch_proto::resp::{Protocol, ReplyWriter};
 

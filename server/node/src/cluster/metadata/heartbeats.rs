@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use nuthatch_cluster::forwarding::frame::{Frame, Hello};
 use nuthatch_cluster::topology::{ClusterVersion, RaftId};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::forwarding::{Frame, Hello};
-use nuthatch_proto::internal::rpc::{RaftMessage, RaftMessageKind};
+use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind};
 use tokio::time::timeout;
 
 use super::{Event, Shared};

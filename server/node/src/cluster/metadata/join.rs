@@ -21,9 +21,7 @@ use nuthatch_cluster::topology::{
     Address, GroupId, Joiner, Proposal, ProposalId, Role, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::internal::rpc::{
-    InviteRequest, JoinRequest, NodeAddress, invite_response, join_response,
-};
+use nuthatch_proto::rpc::{InviteRequest, JoinRequest, NodeAddress, invite_response, join_response};
 use tokio::time::{sleep, timeout};
 
 use super::membership::Membership;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::metadata::pacing::Backoff;
 use nuthatch_cluster::topology::{Address, ClusterVersion, MAX_NODES, Node, RaftId, Role};
-use nuthatch_proto::internal::rpc::{
+use nuthatch_proto::rpc::{
     ProbeRequest, ProbeResponse, RaftMessage, RaftRequest, SurveyRequest, SurveyResponse,
 };
 use parking_lot::Mutex;

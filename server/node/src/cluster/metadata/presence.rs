@@ -21,7 +21,7 @@ use nuthatch_cluster::metadata::pacing::{PROBE_INTERVAL_MS, leader_probes};
 use nuthatch_cluster::topology::{ClusterVersion, Node, NodeState, ProcessId};
 use nuthatch_cluster::views::{Link, PeerView};
 use nuthatch_proto::ids::{NodeId, ReplicationOffset, Timestamp};
-use nuthatch_proto::internal::rpc::ProbeResponse;
+use nuthatch_proto::rpc::ProbeResponse;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};

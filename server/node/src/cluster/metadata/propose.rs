@@ -15,7 +15,7 @@ use bytes::Bytes;
 use nuthatch_cluster::KnownError;
 use nuthatch_cluster::topology::{Node, Outcome, Proposal, ProposalId, Rejected, TopologyChange};
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::internal::rpc::{ProposeRequest, propose_response};
+use nuthatch_proto::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

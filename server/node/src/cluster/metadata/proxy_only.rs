@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{ClusterVersion, Joiner, Proposal, Role, Topology, TopologyChange};
-use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest};
+use nuthatch_proto::rpc::{ProbeResponse, SurveyRequest};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{sleep, timeout};
 

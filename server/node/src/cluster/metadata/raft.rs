@@ -11,7 +11,7 @@ use nuthatch_cluster::metadata::{Halt, Trail};
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Address, GroupId, Joiner, Node, Outcome, Proposal, RaftId, Role, Topology};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::RaftMessage;
+use nuthatch_proto::rpc::RaftMessage;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use prost::Message as _;

@@ -12,7 +12,7 @@ pub(crate) use nuthatch_cluster::forwarding::entry::{Attached, sole_shard};
 use nuthatch_cluster::topology::property::lossless_since;
 use nuthatch_cluster::topology::{Node, NodeState, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, Timestamp};
-use nuthatch_proto::internal::rpc::ReattachRequest;
+use nuthatch_proto::rpc::ReattachRequest;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 

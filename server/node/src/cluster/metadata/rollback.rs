@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::{Property, Topology};
 use nuthatch_proto::ids::LogIndex;
-use nuthatch_proto::internal::rpc::SurveyRequest;
+use nuthatch_proto::rpc::SurveyRequest;
 use tokio::time::sleep;
 
 use super::propose::Proposer;

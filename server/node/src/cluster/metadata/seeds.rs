@@ -21,7 +21,7 @@ use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Layout, Rejected, TopologyChange};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::rpc::ProbeResponse;
+use nuthatch_proto::rpc::ProbeResponse;
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};

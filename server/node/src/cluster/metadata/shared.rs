@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use nuthatch_proto::internal::rpc::{InspectRequest, InspectResponse};
+use nuthatch_proto::rpc::{InspectRequest, InspectResponse};
 use tokio::runtime::Handle;
 
 use super::broadcast::Broadcast;
@@ -20,7 +20,7 @@ use crate::transport::peers::Peers;
 /// Makes this node's reports. They need parts of the node that this layer cannot see.
 #[tonic::async_trait]
 pub(crate) trait Inspect: Send + Sync {
-    fn databases(&self) -> nuthatch_proto::internal::rpc::DatabaseReports;
+    fn databases(&self) -> nuthatch_proto::rpc::DatabaseReports;
     async fn inspect(&self, request: &InspectRequest) -> InspectResponse;
 }
 

@@ -4,7 +4,7 @@
 //! fetches the topology. The same path serves a survivor a second later and a former member a month later.
 
 use nuthatch_cluster::topology::Topology;
-use nuthatch_proto::internal::rpc::{ProbeResponse, SurveyRequest};
+use nuthatch_proto::rpc::{ProbeResponse, SurveyRequest};
 
 use super::{Event, Members};
 use crate::transport::peers::PeerAddress;

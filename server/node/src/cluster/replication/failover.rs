@@ -19,7 +19,7 @@ use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::replication::{Failover, FailoverInput, FailoverOutput, Outcome};
 use nuthatch_cluster::topology::{Node, Role as NodeRole, TopologyChange};
 use nuthatch_proto::ids::{NodeId, ShardId};
-use nuthatch_proto::internal::rpc::{BeatRequest, FenceRequest, SuspectRequest};
+use nuthatch_proto::rpc::{BeatRequest, FenceRequest, SuspectRequest};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

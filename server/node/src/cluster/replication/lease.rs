@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::topology::TopologyChange;
-use nuthatch_proto::internal::rpc::ReplicaFrame;
-use nuthatch_proto::internal::rpc::replica_frame::Frame;
+use nuthatch_proto::rpc::ReplicaFrame;
+use nuthatch_proto::rpc::replica_frame::Frame;
 use tokio::time::sleep;
 
 use crate::cluster::metadata::{Shared, View};
@@ -43,8 +43,7 @@ pub(crate) async fn clear_former_timeouts(shared: Arc<Shared>) {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::rpc::ReplicationAck;
-    use nuthatch_proto::rpc;
+    use nuthatch_proto::rpc::ReplicationAck;
     use prost::Message;
 
     use super::*;
@@ -72,11 +71,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_changed_lease_adds_to_the_released_frame() {
+    fn only_a_changed_lease_adds_to_the_frame() {
         let ack = || Frame::Ack(ReplicationAck::default());
-        let frame = Some(rpc::replica_frame::Frame::Ack(rpc::ReplicationAck::default()));
-        let released = rpc::ReplicaFrame { frame }.encode_to_vec();
-        for (lease_ms, bytes) in [(500, &released[..]), (5_000, &b"\x12\x00\x78\x88\x27"[..])] {
+        for (lease_ms, bytes) in [(500, &b"\x12\x00"[..]), (5_000, &b"\x12\x00\x78\x88\x27"[..])] {
             assert_eq!(leased_frame(ack(), lease_ms).encode_to_vec(), bytes);
             assert_eq!(promised_lease_ms(&ReplicaFrame::decode(bytes).unwrap()), lease_ms);
         }

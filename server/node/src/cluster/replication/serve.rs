@@ -19,9 +19,9 @@ use nuthatch_cluster::replication::flow::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
 use nuthatch_cluster::topology::{ClusterVersion, Grant};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::internal::rpc::primary_frame::Frame;
-use nuthatch_proto::internal::rpc::replica_frame::Frame as Said;
-use nuthatch_proto::internal::rpc::{CopyEnd, PrimaryFrame, ReplicaFrame, SlotsCopied};
+use nuthatch_proto::rpc::primary_frame::Frame;
+use nuthatch_proto::rpc::replica_frame::Frame as Said;
+use nuthatch_proto::rpc::{CopyEnd, PrimaryFrame, ReplicaFrame, SlotsCopied};
 use nuthatch_proto::slot::Slot;
 use tokio::task::{AbortHandle, spawn_blocking};
 

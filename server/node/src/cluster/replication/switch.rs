@@ -17,7 +17,7 @@ use nuthatch_cluster::topology::{
     ClusterVersion, Grant, Node, Property, Shard, Topology, TopologyChange, property,
 };
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
-use nuthatch_proto::internal::rpc::HandOverRequest;
+use nuthatch_proto::rpc::HandOverRequest;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 

@@ -3,8 +3,8 @@
 use nuthatch_cluster::replication::position::Position;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, ReplicationOffset};
-use nuthatch_proto::internal::rpc::primary_frame::Frame;
-use nuthatch_proto::internal::rpc::{PrimaryFrame, ReplicationPosition};
+use nuthatch_proto::rpc::primary_frame::Frame;
+use nuthatch_proto::rpc::{PrimaryFrame, ReplicationPosition};
 
 use super::driver::Core;
 

@@ -3,7 +3,7 @@
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
-use nuthatch_proto::internal::rpc::{ReplicationAppend, Watermark};
+use nuthatch_proto::rpc::{ReplicationAppend, Watermark};
 
 use super::driver::{Core, now};
 
@@ -42,7 +42,7 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::rpc::PrimaryFrame;
+    use nuthatch_proto::rpc::PrimaryFrame;
     use prost::Message;
 
     use super::*;

@@ -17,8 +17,8 @@ use nuthatch_cluster::topology::wire::{abort_reason, abort_reason_number};
 use nuthatch_cluster::topology::{Grant, GroupId};
 use nuthatch_engine::{Excerpt, Sum};
 use nuthatch_proto::ids::{Epoch, Incarnation, LogIndex, NodeId, ReplicationOffset, ShardId, Timestamp};
-use nuthatch_proto::internal::rpc::primary_frame::Frame;
-use nuthatch_proto::internal::rpc::{self, ReplicationPledge, ReplicationSyncKind};
+use nuthatch_proto::rpc::primary_frame::Frame;
+use nuthatch_proto::rpc::{self, ReplicationPledge, ReplicationSyncKind};
 use nuthatch_proto::slot::Slot;
 
 use crate::transport::credentials::Presented;

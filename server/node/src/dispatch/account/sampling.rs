@@ -1,7 +1,7 @@
 //! Brings sampled commands to `telemetry/hot_keys`, and to the request counters of their slots. Also drives `telemetry/insight`.
 
+use nuthatch_proto::command_table::{CommandSpec, keys};
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::{CommandSpec, keys};
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 

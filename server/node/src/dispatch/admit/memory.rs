@@ -1,9 +1,7 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
 use nuthatch_budget::{Admission, Load};
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand,
-};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
 use crate::clients::registration_cost;

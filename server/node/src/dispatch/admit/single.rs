@@ -3,7 +3,7 @@
 //! A plain client hears what a standalone replica would say. Other clients are treated as in a sharded cluster.
 
 use nuthatch_cluster::routing::Access;
-use nuthatch_proto::internal::command_table::{Flags, Handler, ScriptCommand, TransactionCommand};
+use nuthatch_proto::command_table::{Flags, Handler, ScriptCommand, TransactionCommand};
 
 use super::{is_for_primary, runs_any};
 use crate::admin::pause::concerned;

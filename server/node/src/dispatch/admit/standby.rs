@@ -1,7 +1,7 @@
 //! What a node refuses while its cluster's standby role keeps it from writing.
 
 use nuthatch_cluster::standby::pair::Role;
-use nuthatch_proto::internal::command_table::{CommandSpec, DataCommand, Flags, Handler, keys};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Handler, keys};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;

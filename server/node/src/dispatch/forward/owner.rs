@@ -9,9 +9,7 @@ use std::time::Duration;
 use nuthatch_cluster::forwarding::control::{Control, SessionState};
 use nuthatch_engine::OnBusy;
 use nuthatch_lua::{Digest, Retention, Source};
-use nuthatch_proto::internal::command_table::{
-    CommandSpec, Handler, KeyspaceCommand, NodeCommand, Routing, Targets,
-};
+use nuthatch_proto::command_table::{CommandSpec, Handler, KeyspaceCommand, NodeCommand, Routing, Targets};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};

@@ -5,7 +5,7 @@
 use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
+use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::slot::Slot;
 
 use super::target::writes;
@@ -69,7 +69,7 @@ pub(in crate::dispatch) fn add(
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::command_table::{Group, Handler, Routing, commands};
+    use nuthatch_proto::command_table::{Group, Handler, Routing, commands};
 
     #[test]
     fn every_command_on_one_key_goes_to_its_slot() {

@@ -1,7 +1,7 @@
 //! Finds the commands of a request that change the cluster's options or scripts, for `net/proxy/shared`.
 
 use nuthatch_config::Config;
-use nuthatch_proto::internal::command_table::{Handler, NodeCommand, TransactionCommand};
+use nuthatch_proto::command_table::{Handler, NodeCommand, TransactionCommand};
 
 use crate::admin::shared::is_change;
 use crate::dispatch::command::Command;

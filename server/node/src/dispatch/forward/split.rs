@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags, Merge, Routing};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Merge, Routing};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};

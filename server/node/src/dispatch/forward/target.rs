@@ -2,7 +2,7 @@
 
 use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{
+use nuthatch_proto::command_table::{
     CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Routing, ScriptCommand, Targets,
     TransactionCommand, keys,
 };

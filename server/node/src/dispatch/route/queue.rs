@@ -1,7 +1,7 @@
 //! Queues the commands between MULTI and EXEC.
 
 use nuthatch_config::Settings;
-use nuthatch_proto::internal::command_table::{Flags, Handler, NodeCommand};
+use nuthatch_proto::command_table::{Flags, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;

@@ -1,6 +1,6 @@
 //! Reserves slots for a script's commands.
 
-use nuthatch_proto::internal::command_table::{Flags, Handler};
+use nuthatch_proto::command_table::{Flags, Handler};
 
 use crate::dispatch::command::{Caller, Command};
 use crate::dispatch::env::Env;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nuthatch_engine::Reservation;
 use nuthatch_lua::{Control, Host, NotRun, Progress, Rejected};
-use nuthatch_proto::internal::command_table::{CommandSpec, Flags};
+use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use crate::dispatch::batch::Batch;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use nuthatch_budget::Share;
 use nuthatch_config::Settings;
 use nuthatch_lua::{Digest, Invocation, Retention, Script, ScriptFlags, Source};
-use nuthatch_proto::internal::command_table::ScriptCommand;
+use nuthatch_proto::command_table::ScriptCommand;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;

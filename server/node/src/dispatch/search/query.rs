@@ -7,8 +7,8 @@ use std::task::{Poll, Waker};
 use nuthatch_budget::RESERVED_FROM;
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::Conflict;
-use nuthatch_proto::internal::SlotSet;
 use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::slot::SlotSet;
 use nuthatch_search::{Answer, Error, Halt, Hits, Index, Merge, Request, Round, Scan, Timer};
 
 use super::{Mode, check_slots, with_documents};

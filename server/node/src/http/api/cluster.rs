@@ -11,7 +11,7 @@ use nuthatch_cluster::standby::pair::Role as PairRole;
 use nuthatch_cluster::topology::{
     Grant, Migration, MigrationState, Node as Member, NodeState, Role, Shard, SlotRange, Topology,
 };
-use nuthatch_proto::internal::rpc::{FailoverReport, NodeReport, StandbyReport};
+use nuthatch_proto::rpc::{FailoverReport, NodeReport, StandbyReport};
 use nuthatch_proto::slot::SLOT_COUNT;
 use serde_json::{Value, json};
 

@@ -5,9 +5,9 @@
 use std::cmp::Reverse;
 
 use nuthatch_acl::full_name;
-use nuthatch_proto::internal::command_table::Handler;
-use nuthatch_proto::internal::rpc::SlowCommandReport;
+use nuthatch_proto::command_table::Handler;
 use nuthatch_proto::resp::args::OwnedArgs;
+use nuthatch_proto::rpc::SlowCommandReport;
 use nuthatch_proto::slot::Slot;
 use serde_json::{Value, json};
 

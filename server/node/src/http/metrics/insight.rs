@@ -1,7 +1,7 @@
 //! The metrics of the simulation of other sizes, and of the groups that `key-groups` names.
 
 use nuthatch_engine::insight::{CAUSES, FACTORS};
-use nuthatch_proto::internal::rpc::KeyGroup;
+use nuthatch_proto::rpc::KeyGroup;
 
 use super::exposition::{Exposition, Kind};
 use crate::ops::inspect::Inspector;

@@ -5,7 +5,7 @@
 use nuthatch_cluster::rebalance::{self, Scope, Unit};
 use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{MigrationState, NodeState};
-use nuthatch_proto::internal::rpc::DatabaseReport;
+use nuthatch_proto::rpc::DatabaseReport;
 
 use super::exposition::{Exposition, Kind};
 use crate::cluster::control::MetadataHandle;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use nuthatch_proto::internal::command_table::{Handler, NodeCommand, lookup};
+use nuthatch_proto::command_table::{Handler, NodeCommand, lookup};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_storage::{TempFile, follow_links};

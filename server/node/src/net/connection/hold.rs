@@ -215,7 +215,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use nuthatch_config::{Config, Request};
+    use nuthatch_config::{Config, Program, Request};
     use nuthatch_engine::{Engine, EngineOptions};
     use tempfile::TempDir;
     use tokio::runtime::Builder;
@@ -236,7 +236,8 @@ mod tests {
         let port = socket.local_addr().expect("bound").port().to_string();
         let directory = directory.to_str().expect("a name in UTF-8");
         let arguments = ["--cluster-enabled", "yes", "--cluster-port", &port, "--dir", directory];
-        let Ok(Request::Run(config)) = Config::from_arguments(&arguments.map(str::to_owned)) else {
+        let Ok(Request::Run(config)) = Config::from_arguments(Program::Server, &arguments.map(str::to_owned))
+        else {
             panic!("the options are valid")
         };
         let engine = Arc::new(Engine::new(EngineOptions { databases: 1, in_cluster: true, hash_seed: 1 }));

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use nuthatch_proto::internal::command_table::lookup;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::ReplyWriter;
 use tokio::time::timeout;
 

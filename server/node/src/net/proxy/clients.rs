@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use nuthatch_cluster::forwarding::control::{Control, Query};
 use nuthatch_cluster::forwarding::replies::{integer, string};
+use nuthatch_proto::command_table::Targets;
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::command_table::Targets;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::task::spawn_local;
 

@@ -12,11 +12,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use nuthatch_cluster::forwarding::frame::Frame;
 use nuthatch_cluster::forwarding::receipts::Floor;
 use nuthatch_cluster::replication::timing::Timings;
 use nuthatch_cluster::topology::{ClusterVersion, Grant, NodeState, Topology};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_proto::internal::forwarding::Frame;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! Makes one reply of the replies of several slots or nodes.
 
 use nuthatch_cluster::forwarding::replies::{elements, integer};
-use nuthatch_proto::internal::command_table::Merge;
+use nuthatch_proto::command_table::Merge;
 use nuthatch_proto::resp::ReplyWriter;
 
 const PARTLY_APPLIED: &[u8] = b"UNCERTAIN The write was applied to only some of its slots: ";

@@ -4,7 +4,7 @@ use nuthatch_cluster::forwarding::entry::{
     Event, Exchange, FanOut, Gathered, Host, Keyed, KeyedKind, Parts, Position, Scope, Step, Waits, scan,
 };
 use nuthatch_cluster::forwarding::retry::Status;
-use nuthatch_proto::internal::command_table::Targets;
+use nuthatch_proto::command_table::Targets;
 
 use super::Driver;
 use super::merge::merge;

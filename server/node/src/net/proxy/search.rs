@@ -15,7 +15,7 @@ use nuthatch_cluster::forwarding::entry::{
 use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_cluster::topology::ClusterVersion;
-use nuthatch_proto::internal::command_table::lookup;
+use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
 use nuthatch_search::{Edit, Error, Round, Summary};
 use tokio::time::timeout;

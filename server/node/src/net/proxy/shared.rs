@@ -8,7 +8,7 @@ use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_cluster::forwarding::replies::elements;
 use nuthatch_cluster::forwarding::retry::Attempt;
 use nuthatch_config::Config;
-use nuthatch_proto::internal::command_table::{Merge, Targets};
+use nuthatch_proto::command_table::{Merge, Targets};
 use nuthatch_proto::resp::encode_request;
 
 use super::Driver;

@@ -1,7 +1,7 @@
 //! Joins the replies to a request that `dispatch/forward/split` has split by slot.
 
 use nuthatch_cluster::forwarding::replies::elements;
-use nuthatch_proto::internal::command_table::Merge;
+use nuthatch_proto::command_table::Merge;
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::merge::merge;

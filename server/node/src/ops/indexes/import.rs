@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use nuthatch_cluster::topology::{ClusterVersion, Property};
 use nuthatch_engine::{ForeignSearch, check_paths};
-use nuthatch_proto::internal::command_table::CommandSpec;
+use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_search::{Definitions, Edit};
 

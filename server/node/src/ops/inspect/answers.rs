@@ -3,7 +3,7 @@
 use std::sync::Weak;
 
 use nuthatch_cluster::topology::Node as Member;
-use nuthatch_proto::internal::rpc::{InspectRequest, InspectResponse};
+use nuthatch_proto::rpc::{InspectRequest, InspectResponse};
 use serde_json::{Value, json};
 
 use crate::state::Node;

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use nuthatch_proto::internal::rpc::BigKey;
+use nuthatch_proto::rpc::BigKey;
 use nuthatch_proto::slot::Slot;
 
 use super::key_groups::KeyGroups;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use nuthatch_cluster::topology::{Shard, Topology};
-use nuthatch_proto::internal::rpc::FailoverReport;
+use nuthatch_proto::rpc::FailoverReport;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

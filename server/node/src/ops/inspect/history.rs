@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use nuthatch_proto::internal::rpc::LoadSample;
+use nuthatch_proto::rpc::LoadSample;
 
 use crate::state::Node;
 use crate::sys::{clock, memory};

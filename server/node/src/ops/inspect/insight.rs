@@ -6,7 +6,7 @@ mod summary;
 use nuthatch_budget::UNLIMITED;
 use nuthatch_engine::Eviction;
 use nuthatch_engine::insight::{Counts, MISSES_MIN, Memory, Simulation};
-use nuthatch_proto::internal::rpc::InsightReport;
+use nuthatch_proto::rpc::InsightReport;
 use nuthatch_proto::slot::Slot;
 
 pub(crate) use self::curve::Curve;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nuthatch_engine::insight::{CAUSES, KeyId, ScannedKey};
-use nuthatch_proto::internal::rpc::{InsightReport, KeyGroup};
+use nuthatch_proto::rpc::{InsightReport, KeyGroup};
 
 use super::insight::name_bytes;
 use super::patterns::Patterns;

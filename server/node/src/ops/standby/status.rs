@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use nuthatch_cluster::standby::frame::Hello;
 use nuthatch_cluster::standby::pair::{Pair, Role};
-use nuthatch_proto::internal::rpc::StandbyReport;
+use nuthatch_proto::rpc::StandbyReport;
 use nuthatch_proto::slot::Slot;
 use tokio::time::{sleep, timeout};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
-use nuthatch_proto::internal::forwarding::Frame;
+use nuthatch_cluster::forwarding::frame::Frame;
 use parking_lot::Mutex;
 
 use super::{DATA_MAX, Ready};

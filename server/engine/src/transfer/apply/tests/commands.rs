@@ -1,7 +1,7 @@
 //! Random commands of all families, on few keys, so that they meet.
 
-use nuthatch_proto::internal::command_table::{self, CommandSpec, Flags, Handler};
-use nuthatch_proto::internal::item::{Header, Kind, Operation, Options};
+use nuthatch_proto::command_table::{self, CommandSpec, Flags, Handler};
+use nuthatch_proto::item::{Header, Kind, Operation, Options};
 
 use crate::Rng;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::rpc::{MissedMessages, PublishedMessage};
+use nuthatch_proto::rpc::{MissedMessages, PublishedMessage};
 
 use crate::sys::clock;
 

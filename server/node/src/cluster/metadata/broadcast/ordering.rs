@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, ReplicationOffset};
-use nuthatch_proto::internal::rpc::ReadIndexRequest;
+use nuthatch_proto::rpc::ReadIndexRequest;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;

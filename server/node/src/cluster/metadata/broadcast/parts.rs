@@ -1,6 +1,6 @@
 //! Splits a message that is too long for one call, and joins it again. Needs cluster version 5.
 
-use nuthatch_proto::internal::rpc::{MessagePart, PublishedMessage};
+use nuthatch_proto::rpc::{MessagePart, PublishedMessage};
 
 use crate::clients::pushes::BYTES_MAX;
 use crate::sys::headroom;

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use nuthatch_cluster::rebalance::Unit;
 use nuthatch_cluster::topology::{ClusterVersion, SlotRange};
 use nuthatch_proto::ids::ShardId;
-use nuthatch_proto::internal::rpc::InspectRequest;
+use nuthatch_proto::rpc::InspectRequest;
 
 use crate::cluster::metadata::Members;
 use crate::sys::memory::BUDGET;

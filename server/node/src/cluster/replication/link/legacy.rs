@@ -3,7 +3,7 @@
 //! The slot is built aside and then put in its place.
 
 use nuthatch_engine::SlotCopy;
-use nuthatch_proto::internal::rpc::SlotPiece;
+use nuthatch_proto::rpc::SlotPiece;
 
 use super::super::driver::Shares;
 use super::super::wire;

@@ -11,8 +11,8 @@ use futures_util::stream::Peekable;
 use futures_util::{FutureExt, StreamExt};
 use nuthatch_cluster::topology::MigrationId;
 use nuthatch_engine::Engine;
-use nuthatch_proto::internal::rpc::migration_frame::Frame;
-use nuthatch_proto::internal::rpc::{MigrationEnd, MigrationFrame, MigrationRecords, MigrationSum};
+use nuthatch_proto::rpc::migration_frame::Frame;
+use nuthatch_proto::rpc::{MigrationEnd, MigrationFrame, MigrationRecords, MigrationSum};
 use tokio::task::spawn_blocking;
 use tonic::{Status, Streaming};
 

@@ -22,9 +22,7 @@ use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, TopologyCh
 use nuthatch_engine::Unapplied;
 use nuthatch_engine::record::{RECORD_MAX, Record};
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
-use nuthatch_proto::internal::rpc::{
-    MigrationAnswer, MigrationEnd, MigrationFrame, MigrationGreeting, MigrationSum,
-};
+use nuthatch_proto::rpc::{MigrationAnswer, MigrationEnd, MigrationFrame, MigrationGreeting, MigrationSum};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;

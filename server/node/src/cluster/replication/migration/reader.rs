@@ -10,7 +10,7 @@ use nuthatch_cluster::migration::source::Facts;
 use nuthatch_cluster::topology::{AbortReason, Migration};
 use nuthatch_engine::{Engine, TimeShift};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::internal::rpc::MigrationSum;
+use nuthatch_proto::rpc::MigrationSum;
 
 use crate::cluster::replication::walker::{Quota, ROUND_MAX, SHARE_MAX, Walker};
 use crate::cluster::replication::wire;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use nuthatch_cluster::topology::{AbortReason, SlotRange};
 use nuthatch_engine::Engine;
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::internal::rpc::SlotPiece;
+use nuthatch_proto::rpc::SlotPiece;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Workers;
 

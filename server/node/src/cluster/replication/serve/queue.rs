@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::internal::rpc::SlotPiece;
-use nuthatch_proto::internal::rpc::primary_frame::Frame;
+use nuthatch_proto::rpc::SlotPiece;
+use nuthatch_proto::rpc::primary_frame::Frame;
 
 /// How long a part is. Pings wait behind one, and what the system holds, on a slow network too.
 const PART: usize = 256 * 1024;
@@ -140,7 +140,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::internal::rpc::{ReplicationSync, SlotsCopied};
+    use nuthatch_proto::rpc::{ReplicationSync, SlotsCopied};
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::thread;
 
 use nuthatch_engine::{Context, Effect, EffectSink, EngineOptions, NoEffects, Rng, Stats};
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::internal::command_table::DataCommand;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 

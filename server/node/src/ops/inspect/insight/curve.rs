@@ -3,7 +3,7 @@
 use std::array;
 
 use nuthatch_engine::insight::{FACTORS, MISSES_MIN, REAL_SIZE};
-use nuthatch_proto::internal::rpc::InsightReport;
+use nuthatch_proto::rpc::InsightReport;
 
 /// The fewest stored keys in the sample.
 const KEYS_MIN: u64 = 150;

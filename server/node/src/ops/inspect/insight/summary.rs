@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use nuthatch_engine::insight::{CAUSES, REAL_SIZE};
-use nuthatch_proto::internal::rpc::{InsightReport, InspectRequest, KeyGroup};
+use nuthatch_proto::rpc::{InsightReport, InspectRequest, KeyGroup};
 use serde_json::{Value, json};
 
 use super::NO_KEYS;

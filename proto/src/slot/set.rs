@@ -25,27 +25,33 @@ impl FromIterator<Slot> for SlotSet {
 }
 
 impl SlotSet {
+    /// Every slot.
     pub fn all() -> Self {
         Self(Box::new([u8::MAX; BYTES]))
     }
 
+    /// The inverse of [`Self::as_bytes`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         Some(Self(Box::new(bytes.try_into().ok()?)))
     }
 
+    /// The bitmap.
     pub fn as_bytes(&self) -> &[u8] {
         &*self.0
     }
 
+    /// Whether it has no slot.
     pub fn is_empty(&self) -> bool {
         *self.0 == [0; BYTES]
     }
 
+    /// Whether it has the slot.
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.0[slot.index() / 8] >> (slot.index() % 8) & 1 == 1
     }
 
+    /// Removes the slot, if it is there.
     #[inline]
     pub fn remove(&mut self, slot: Slot) {
         self.0[slot.index() / 8] &= !(1 << (slot.index() % 8));

@@ -14,7 +14,6 @@ pub struct Issuer {
     pub generation: u64,
 }
 
-#[doc(hidden)]
 impl Token {
     /// Names a cluster by its key. Of two states of one cluster, the later one stays.
     pub fn add_issuer(&mut self, cluster: u64, issuer: Issuer) {
