@@ -81,7 +81,7 @@ mod tests {
             Receipt { attempt: 7, position: position.into(), replies: b"+OK\r\n" }.append_to(&mut receipts);
             let group = Group::read(stored).unwrap().unwrap();
             assert_eq!((group.records, group.receipts), (&records[..], &receipts[..]));
-            Group::wrap_with_receipts(&mut records, &receipts);
+            Group::wrap(&mut records, Some(&receipts));
             assert_eq!(stored.split_off(..group.encoded_len()).unwrap(), records);
         }
         assert!(stored.is_empty());

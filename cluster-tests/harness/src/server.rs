@@ -98,12 +98,6 @@ impl Server {
         Self::stopped(Kind::Peer, &peer.binary(), options).started()
     }
 
-    /// Redis 7.0, if it is installed.
-    #[deprecated = "use `Server::peer`: a test must fail when its peer is missing"]
-    pub fn redis(options: &[&str]) -> Option<Self> {
-        Peer::Redis7.find().ok().map(|_| Self::peer(Peer::Redis7, options))
-    }
-
     /// A server that has a port and an empty directory but does not run yet. [`restart`](Self::restart) starts it.
     pub fn stopped(kind: Kind, binary: &str, options: &[&str]) -> Self {
         let port = free_port();
@@ -413,13 +407,6 @@ impl Server {
     #[must_use = "check which error it is"]
     pub fn error(&self, line: &str) -> String {
         self.try_run(line).expect_err(line)
-    }
-
-    /// Like [`run`](Self::run), but returns an error reply as if it were a value.
-    #[deprecated = "use `run`, `try_run` or `error`: an unexpected error must fail a test"]
-    #[track_caller]
-    pub fn command(&self, line: &str) -> String {
-        self.try_run(line).unwrap_or_else(|error| error)
     }
 
     /// A field of INFO.

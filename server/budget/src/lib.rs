@@ -1,4 +1,4 @@
-//! The memory budget of a node. Only Nuthatch's own crates use it, and any release may change it.
+//! The memory budget of a node.
 //!
 //! A [`Budget`] says how much the data may take, and which requests may run. It does no IO: the [`Process`] supplies the
 //! measurements, and callers supply the time. The data gets what everything else leaves, so a cache meets every other need by evicting.

@@ -8,7 +8,7 @@
 #[cfg(feature = "mutations")]
 use std::sync::OnceLock;
 
-/// A rule to be broken: first those of replication, then those of slots that move.
+/// A rule to be broken: first those of replication, then those of slots that move, then those of reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mutation {
     /// A member that is about to be added need not acknowledge yet.
@@ -93,6 +93,10 @@ pub enum Mutation {
     OpenGates,
     /// The driver's: the target serves when it has asked for the commit, and not when the group has agreed to it.
     EarlyServe,
+    /// The driver's: a replica ignores `CLIENT STALENESS`.
+    AnyAge,
+    /// The driver's: a replica ignores `CLIENT AFTER`.
+    AnyPosition,
 }
 
 impl Mutation {
@@ -153,13 +157,18 @@ impl Mutation {
         ("flushignored", Self::FlushIgnored),
     ];
 
+    /// Those of reads from replicas.
+    const OF_READS: [(&'static str, Self); 2] =
+        [("anyage", Self::AnyAge), ("anyposition", Self::AnyPosition)];
+
     /// The one of that name.
     pub fn named(name: &str) -> Option<Self> {
         let mut all = Self::OF_REPLICATION
             .into_iter()
             .chain(Self::OF_RECOVERY)
             .chain(Self::OF_MIGRATION)
-            .chain(Self::OF_OPERATION);
+            .chain(Self::OF_OPERATION)
+            .chain(Self::OF_READS);
         all.find_map(|(known, rule)| (known == name).then_some(rule))
     }
 }
@@ -228,7 +237,8 @@ mod tests {
             .into_iter()
             .chain(Mutation::OF_RECOVERY)
             .chain(Mutation::OF_MIGRATION)
-            .chain(Mutation::OF_OPERATION);
+            .chain(Mutation::OF_OPERATION)
+            .chain(Mutation::OF_READS);
         let strangers: Vec<_> = all.filter(|(name, rule)| Mutation::named(name) != Some(*rule)).collect();
         assert_eq!(strangers, []);
         assert_eq!(Mutation::named("whatever"), None);

@@ -13,6 +13,7 @@ pub mod ancestry;
 pub mod checkpoint;
 pub mod frame;
 pub mod history;
+#[expect(missing_docs, reason = "generated code: the schema documents the fields that need it")]
 mod messages;
 pub mod pair;
 pub mod position;

@@ -218,8 +218,6 @@ pub struct Settings {
     pub maxclients: usize,
     /// Whether strangers are kept out as long as there is no password (`protected-mode`).
     pub protected_mode: bool,
-    /// Always false. Kept for programs written against the first release.
-    pub is_unprotected: bool,
     /// The password (`requirepass`).
     pub requirepass: Option<String>,
     /// Users, their limits and the audit log.

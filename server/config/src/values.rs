@@ -156,7 +156,6 @@ impl Values {
             timeout: self.number("timeout"),
             maxclients: self.number("maxclients"),
             protected_mode: self.yes("protected-mode"),
-            is_unprotected: false,
             requirepass: self.optional("requirepass"),
             acl: self.acl(),
             databases: self.number(if self.is_sharded() { "cluster-databases" } else { "databases" }),

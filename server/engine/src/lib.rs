@@ -75,7 +75,7 @@ pub use transfer::digest::{Digest, SlotDigest};
 pub use transfer::legacy_copy::SlotCopy;
 pub use transfer::load::{Loaded, Wanted};
 pub use transfer::parcel::Parcel;
-pub use transfer::piece::BadPiece;
+pub use transfer::piece::{BadPiece, PieceInput};
 pub use transfer::walk::{Progress, Walk};
 pub use upkeep::accounting::DatabaseUsage;
 pub use upkeep::compaction::Compaction;

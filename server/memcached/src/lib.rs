@@ -7,7 +7,6 @@
 //! ```
 //!
 //! Every request leaves an entry in the queue, also one that is silent or invalid, so replies keep their order.
-//! Only the server uses this crate, and any release may change it.
 
 /// The release of memcached whose protocol this follows. Clients choose features by it.
 macro_rules! version {

@@ -86,9 +86,15 @@ pub trait Store {
         visit: &mut dyn FnMut(&dyn Document),
     ) -> Result<(), Halt>;
 
-    /// Visits a few keys of the slot that the schema covers. The cursor is like that of `SCAN`.
-    fn scan(&self, schema: &Schema, slot: Slot, cursor: u64, now: u64, visit: Visit<'_>)
-    -> Result<u64, Halt>;
+    /// Visits a few keys of that type that are `wanted`, from a slot and a cursor like that of `SCAN`.
+    fn scan(
+        &self,
+        key_type: KeyType,
+        wanted: &dyn Fn(&[u8]) -> bool,
+        position: (Slot, u64),
+        now: u64,
+        visit: Visit<'_>,
+    ) -> Result<u64, Halt>;
 }
 
 /// Gets a key and its value.

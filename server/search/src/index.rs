@@ -5,7 +5,6 @@
 
 pub(crate) mod together;
 
-use std::panic::UnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -46,9 +45,6 @@ pub struct Index {
     /// The memory of all indexes of the database.
     account: Arc<AtomicUsize>,
 }
-
-// Release 0.1.4 has this trait, which the locks that parts share with their scans would remove.
-impl UnwindSafe for Index {}
 
 struct Shared {
     marks: Mutex<Marks>,
@@ -298,12 +294,19 @@ impl Index {
         let schema = &*self.schema;
         read_slots(number, &mut backlog.slots, &mut backlog.scan, proceed, |(slot, cursor)| {
             let mut is_full = false;
-            let next = store.scan(schema, slot, cursor, NOTHING_EXPIRED, &mut |key, document| {
-                is_full = is_full || (part.find(key).is_none() && !store.has_capacity(*growth));
-                if !is_full {
-                    part.put(schema, key, document);
-                }
-            })?;
+            let covers = |key: &[u8]| schema.covers(key);
+            let next = store.scan(
+                schema.key_type(),
+                &covers,
+                (slot, cursor),
+                NOTHING_EXPIRED,
+                &mut |key, document| {
+                    is_full = is_full || (part.find(key).is_none() && !store.has_capacity(*growth));
+                    if !is_full {
+                        part.put(schema, key, document);
+                    }
+                },
+            )?;
             if is_full { Err(Halt::Full) } else { Ok(next) }
         })
     }

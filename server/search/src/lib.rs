@@ -1,4 +1,4 @@
-//! Indexes over hashes and JSON documents, and the queries of the `FT.*` commands. Any release may change this API.
+//! Indexes over hashes and JSON documents, and the queries of the `FT.*` commands.
 //!
 //! An [`Index`] is derived from the keys, and is never stored or sent. The engine *marks* the keys that change, and a *refresh*
 //! reads them again through a [`Store`]. A query refreshes first, so it sees every earlier write.
@@ -45,8 +45,6 @@ pub use document::{Document, Growth, Item, NEVER, Store, Visit};
 pub use edit::Edit;
 pub use error::Error;
 pub use hits::Hits;
-#[doc(hidden)]
-pub use index::together::SharedStore;
 pub use index::{Extent, Index};
 pub use info::{Summary, Survey};
 pub use marks::Change;

@@ -226,11 +226,6 @@ impl Schema {
         &self.name
     }
 
-    /// The name as [`Self::encode`] has it.
-    pub fn encoded_name(&self) -> &str {
-        self.encoded.split(' ').nth(1).unwrap_or_default()
-    }
-
     /// The type of its keys.
     pub fn key_type(&self) -> KeyType {
         self.key_type

@@ -35,11 +35,18 @@ impl Sweep {
         let Some(slot) = Slot::new(self.slot) else { return Ok(false) };
         let (mut keys, mut next) = (Vec::new(), 0);
         if store.is_open(slot) {
-            next = store.scan(&self.schema, slot, self.cursor, store.now(), &mut |key, document| {
-                if document::extract(&self.schema, document).is_some() {
-                    keys.push(key.to_vec());
-                }
-            })?;
+            let covers = |key: &[u8]| self.schema.covers(key);
+            next = store.scan(
+                self.schema.key_type(),
+                &covers,
+                (slot, self.cursor),
+                store.now(),
+                &mut |key, document| {
+                    if document::extract(&self.schema, document).is_some() {
+                        keys.push(key.to_vec());
+                    }
+                },
+            )?;
         }
         for key in keys {
             delete(&key)?;

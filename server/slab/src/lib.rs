@@ -1,4 +1,4 @@
-//! A slab allocator for blocks that their owner can move. Only Nuthatch's own crates use it, and any release may change it.
+//! A slab allocator for blocks that their owner can move.
 //!
 //! A slab has [`SLAB`] bytes, and holds blocks of one size class. An empty slab can serve any class, so a full cache whose sizes
 //! change reuses its memory without a page fault. Slabs count their blocks, which tells [`Slabs::drain_next`] where the holes are.

@@ -94,7 +94,9 @@ pub struct Loader<'a> {
     pub engine: &'a Engine,
     /// The current time.
     pub now: Timestamp,
-    /// How many threads insert keys.
+    /// The pool whose threads insert keys.
+    pub workers: &'a Workers,
+    /// How many of them do at once.
     pub threads: usize,
     /// Counts the bytes that are read.
     pub progress: &'a LoadProgress,
@@ -162,22 +164,11 @@ impl Loader<'_> {
 
     /// Loads a snapshot that has a position. `exact` keeps expired and hidden keys, to which later records may refer.
     pub fn snapshot(&self, path: &Path, exact: bool) -> Result<(Position, Loaded), Error> {
-        self.snapshot_on(&Workers::new(self.threads), path, exact)
-    }
-
-    /// The same on an existing pool.
-    #[doc(hidden)]
-    pub fn snapshot_on(
-        &self,
-        workers: &Workers,
-        path: &Path,
-        exact: bool,
-    ) -> Result<(Position, Loaded), Error> {
         let mut reader = SnapshotReader::new(self.progress.open(path).in_file(path)?);
         let Origin::Positioned(position) = reader.origin().in_file(path)? else {
             return Err(Problem::damaged(0, "the header has no position")).in_file(path);
         };
-        let loaded = self.blocks(workers, &mut reader, path, exact).in_file(path)?;
+        let loaded = self.blocks(&mut reader, path, exact).in_file(path)?;
         if let Some(bytes) = Self::snapshot_field(path, INDEXES_FIELD) {
             set_definitions(self.engine, &bytes, 0).in_file(path)?;
         }
@@ -190,18 +181,6 @@ impl Loader<'_> {
         &self,
         path: &Path,
         cut_torn: bool,
-        replayed: impl FnMut(u64, &[u8]),
-    ) -> Result<Recovered, Error> {
-        self.log_on(&Workers::new(self.threads), path, cut_torn, replayed)
-    }
-
-    /// The same on an existing pool.
-    #[doc(hidden)]
-    pub fn log_on(
-        &self,
-        workers: &Workers,
-        path: &Path,
-        cut_torn: bool,
         mut replayed: impl FnMut(u64, &[u8]),
     ) -> Result<Recovered, Error> {
         let directory = Directory::open(path).in_file(path)?;
@@ -212,7 +191,7 @@ impl Loader<'_> {
         let sizes = sizes.collect::<Result<Vec<_>, _>>()?;
         let log_size = sizes.iter().sum();
         self.progress.total.store(base_size + log_size, Relaxed);
-        let (mut position, mut loaded) = self.snapshot_on(workers, &directory.base(manifest.base), true)?;
+        let (mut position, mut loaded) = self.snapshot(&directory.base(manifest.base), true)?;
         let base_offset = position.offset;
         for (index, number) in manifest.segments().enumerate() {
             let path = directory.segment(number);
@@ -220,14 +199,7 @@ impl Loader<'_> {
             let is_tail = sizes[index + 1..].iter().all(|&size| size == FILE_HEADER_LEN);
             let reader =
                 FrameReader::new(self.progress.open(&path).in_file(&path)?, number).in_file(&path)?;
-            match self.replay(
-                workers,
-                reader,
-                base_offset,
-                &mut position,
-                &mut loaded.libraries,
-                &mut replayed,
-            ) {
+            match self.replay(reader, base_offset, &mut position, &mut loaded.libraries, &mut replayed) {
                 Err(Problem::Torn(at)) if !is_tail => Err(Problem::damaged(at, "the file is cut off")),
                 Err(Problem::Torn(at)) if cut_torn => cut(&path, at, sizes[index]).map_err(Problem::Io),
                 result => result,
@@ -238,7 +210,7 @@ impl Loader<'_> {
         }
         let history = path.join(HISTORY);
         if history.exists()
-            && let Err(error) = self.history(workers, &history, manifest.base)
+            && let Err(error) = self.history(&history, manifest.base)
         {
             tracing::warn!(file = %history.display(), %error, "Ignoring the eviction history");
         }
@@ -248,7 +220,7 @@ impl Loader<'_> {
         Ok(Recovered { position, loaded, directory, segment, base_size, log_size })
     }
 
-    fn history(&self, workers: &Workers, path: &Path, base: u32) -> Result<(), Problem> {
+    fn history(&self, path: &Path, base: u32) -> Result<(), Problem> {
         let mut reader = FrameReader::new(self.progress.open(path)?, base)?;
         let read = |tasks: &mut [HistoryFrame], _| {
             for task in tasks {
@@ -261,7 +233,7 @@ impl Loader<'_> {
             let Some((at, piece)) = task else { return Ok(()) };
             self.engine.import_history(self.now, piece).map_err(|error| Problem::damaged(*at, error))
         };
-        rounds::run(workers, self.threads, read, import, |task| *task = None)
+        rounds::run(self.workers, self.threads, read, import, |task| *task = None)
     }
 
     fn with_context<R>(&self, work: impl FnOnce(&mut Context<'_>) -> R) -> R {

@@ -154,10 +154,10 @@ impl World {
             shut: outgoing.shut.is_some(),
             others_wait: false,
             rests,
+            awaits_receipts: self.awaits_receipts && one.committed < end,
         };
         let moving = outgoing.moving;
-        match outgoing.machine.step_with_receipts(now, &facts, !self.awaits_receipts || one.committed >= end)
-        {
+        match outgoing.machine.step(now, &facts) {
             Step::Wait => {}
             Step::Read | Step::MakeUp | Step::Follow => self.read_on(node, end),
             Step::Ping => {

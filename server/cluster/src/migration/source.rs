@@ -57,6 +57,9 @@ pub struct Facts {
     pub others_wait: bool,
     /// Clients come before what is copied.
     pub rests: bool,
+    /// The in-sync set lacks receipts from before the gates were shut. They stay with this shard, so a write that moved now could
+    /// lose its receipt with this node, and be sent to the target again.
+    pub awaits_receipts: bool,
 }
 
 /// What to do next.
@@ -217,13 +220,6 @@ impl Source {
 
     /// What to do next. To be asked again when it is done, when something was heard, and as time goes by.
     pub fn step(&mut self, now: Time, facts: &Facts) -> Step {
-        self.step_with_receipts(now, facts, true)
-    }
-
-    /// The same for a log with receipts, which stay with this shard. `are_committed`: its in-sync set has those from before the
-    /// gates were shut. Otherwise a write could move while its receipt dies with this node, and be sent to the target again.
-    #[doc(hidden)]
-    pub fn step_with_receipts(&mut self, now: Time, facts: &Facts, are_committed: bool) -> Step {
         if let Some(reason) = self.give_up(now) {
             return Step::GiveUp(reason);
         }
@@ -235,7 +231,7 @@ impl Source {
             Phase::Sending(since) => self.catch_up(now, since.unwrap_or(now), facts),
             Phase::Shutting if !facts.shut && !rules.broken(Mutation::GrantUnshut) => Step::Wait,
             Phase::Shutting if facts.unread > 0 && !rules.broken(Mutation::EarlyEnd) => Step::Follow,
-            Phase::Shutting if !are_committed => Step::Wait,
+            Phase::Shutting if facts.awaits_receipts => Step::Wait,
             Phase::Shutting => {
                 self.phase = Phase::Granted;
                 Step::Conclude
@@ -348,8 +344,15 @@ impl Source {
 mod tests {
     use super::*;
 
-    const COPYING: Facts =
-        Facts { copied: false, unread: 0, owed: 0, shut: false, others_wait: false, rests: false };
+    const COPYING: Facts = Facts {
+        copied: false,
+        unread: 0,
+        owed: 0,
+        shut: false,
+        others_wait: false,
+        rests: false,
+        awaits_receipts: false,
+    };
     const FOLLOWING: Facts = Facts { copied: true, ..COPYING };
     const SHUT: Facts = Facts { shut: true, ..FOLLOWING };
 
@@ -386,13 +389,11 @@ mod tests {
     #[test]
     fn uncommitted_receipts_delay_only_the_conclusion() {
         let mut source = shutting();
-        assert_eq!(source.step_with_receipts(Time(11), &Facts { unread: 9, ..SHUT }, false), Step::Follow);
-        assert_eq!(source.step_with_receipts(Time(12), &SHUT, false), Step::Wait);
-        assert_eq!(source.clone().step_with_receipts(Time(13), &SHUT, true), Step::Conclude);
-        assert_eq!(
-            source.step_with_receipts(Time(260), &SHUT, false),
-            Step::GiveUp(AbortReason::PauseOverrun)
-        );
+        let uncommitted = Facts { awaits_receipts: true, ..SHUT };
+        assert_eq!(source.step(Time(11), &Facts { unread: 9, ..uncommitted }), Step::Follow);
+        assert_eq!(source.step(Time(12), &uncommitted), Step::Wait);
+        assert_eq!(source.clone().step(Time(13), &SHUT), Step::Conclude);
+        assert_eq!(source.step(Time(260), &uncommitted), Step::GiveUp(AbortReason::PauseOverrun));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
-use nuthatch_search::{Document, Growth, Halt, Item, KeyType, NEVER, Schema, SharedStore, Store, Visit};
+use nuthatch_search::{Document, Growth, Halt, Item, KeyType, NEVER, Store, Visit};
 
 use super::Engine;
 use super::locked::Guard;
@@ -131,19 +131,6 @@ impl Store for Documents<'_> {
     }
 
     fn scan(
-        &self,
-        schema: &Schema,
-        slot: Slot,
-        cursor: u64,
-        now: u64,
-        visit: Visit<'_>,
-    ) -> Result<u64, Halt> {
-        self.scan_wanted(schema.key_type(), &|key| schema.covers(key), (slot, cursor), now, visit)
-    }
-}
-
-impl SharedStore for Documents<'_> {
-    fn scan_wanted(
         &self,
         key_type: KeyType,
         wanted: &dyn Fn(&[u8]) -> bool,

@@ -52,12 +52,6 @@ pub enum ReplayError {
     },
 }
 
-/// Whether a command in a peer's log or replication stream only maintains state that this server does not keep.
-/// There is none at present.
-pub fn is_inert(_args: Args<'_>) -> bool {
-    false
-}
-
 fn is(args: Args<'_>, index: usize, word: &str) -> bool {
     args.get(index).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()))
 }

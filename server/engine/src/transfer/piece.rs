@@ -38,38 +38,38 @@ pub enum BadPiece {
     NoDatabase(usize),
 }
 
+/// The bytes of one or more pieces.
+#[derive(Debug)]
+pub enum PieceInput<'a, R> {
+    /// In memory.
+    Held(&'a [u8]),
+    /// A buffered input and their length. They are decoded as they are read.
+    Streamed(R, u64),
+}
+
 impl Engine {
     /// Adds the keys of one or more pieces, before any command runs. Gates are ignored and no effects are emitted.
     pub fn load_piece(
         &self,
         cx: &Context<'_>,
         db: usize,
-        piece: &[u8],
-        keep_expired: bool,
-    ) -> Result<Loaded, BadPiece> {
-        let locked = Locked::default();
-        let pace = self.pace_unlocked(&locked);
-        let limits = self.hash().tuned.limits();
-        self.load_keys(cx, db, file::keys(piece, &limits, &pace), keep_expired, &locked)
-    }
-
-    /// The same for `len` bytes of a buffered input, which are decoded as they are read.
-    #[doc(hidden)]
-    pub fn load_piece_from(
-        &self,
-        cx: &Context<'_>,
-        db: usize,
-        input: impl Read,
-        len: u64,
+        input: PieceInput<'_, impl Read>,
         keep_expired: bool,
     ) -> io::Result<Result<Loaded, BadPiece>> {
         let locked = Locked::default();
         let pace = self.pace_unlocked(&locked);
         let limits = self.hash().tuned.limits();
         let mut failure = None;
-        let keys = file::streamed_keys(input, len, &limits, &pace)
-            .map(|key| key.map_err(|error| failure = Some(error)).ok());
-        let loaded = self.load_keys(cx, db, keys, keep_expired, &locked);
+        let loaded = match input {
+            PieceInput::Held(piece) => {
+                self.load_keys(cx, db, file::keys(piece, &limits, &pace), keep_expired, &locked)
+            }
+            PieceInput::Streamed(input, len) => {
+                let keys = file::streamed_keys(input, len, &limits, &pace)
+                    .map(|key| key.map_err(|error| failure = Some(error)).ok());
+                self.load_keys(cx, db, keys, keep_expired, &locked)
+            }
+        };
         if let Some(LoadError::Unreadable(error)) = failure { Err(error) } else { Ok(loaded) }
     }
 

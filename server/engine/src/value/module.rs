@@ -1,7 +1,7 @@
 //! The types that Redis implements as modules: JSON documents and Bloom filters.
 //!
 //! The rest of the engine knows them only through [`Module`]. A new type implements [`ModuleType`], joins the list at the
-//! end of this file, and adds its commands. They stand beside [`Object`](super::Object), which is public and cannot grow.
+//! end of this file, and adds its commands. They stand beside [`Object`](super::Object).
 
 use std::borrow::Cow;
 use std::ops::Range;

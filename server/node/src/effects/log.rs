@@ -461,7 +461,7 @@ mod tests {
             let set = nuthatch_engine::Effect::Set { key, value: &value, deadline: None };
             nuthatch_engine::record::append(&mut group, 0, Slot::of_key(key), &set).unwrap();
         }
-        Group::wrap(&mut group);
+        Group::wrap(&mut group, None);
         log.set_capacity(4 * CHUNK);
         log.extend(&group.repeat(2));
         for start in [0, group.len() as u64] {

@@ -106,7 +106,7 @@ pub(crate) fn load(
     let affordable =
         BUDGET.process_limit().map_or(THREADS_MAX, |limit| limit.div_ceil(LIMIT_PER_THREAD) as usize);
     let threads = WORKERS.size().min(THREADS_MAX).min(affordable);
-    let loader = Loader { engine, now: clock::now(), threads, progress };
+    let loader = Loader { engine, now: clock::now(), workers: &WORKERS, threads, progress };
     let (root, directory) = (settings.append_log_path(), effects.disk.files.log_path(settings));
     if Directory::has_log(&directory) {
         if loads_log(settings, &directory) {
@@ -176,9 +176,8 @@ fn load_log(
         }
     };
     let stream = stream_position::take_from_log(&path, settings.databases).filter(|_| !in_cluster);
-    let recovered = loader
-        .log_on(&WORKERS, &path, settings.persistence.load_truncated, refill)
-        .map_err(CannotLoad::log)?;
+    let recovered =
+        loader.log(&path, settings.persistence.load_truncated, refill).map_err(CannotLoad::log)?;
     let position = Some(recovered.position.clone()).filter(|position| !position.label.is_empty());
     if position.is_some() && !in_cluster {
         let reason = "a cluster node wrote it; start with `cluster-enabled yes`, or move it away".to_owned();
@@ -240,8 +239,7 @@ fn load_dump(
     let loaded = if position.is_some() {
         let stream = stream_position::of_snapshot(&path, settings.databases).filter(|_| !in_cluster);
         // Expired keys stay until the stream deletes them, on this node as on the others.
-        let (_, loaded) =
-            loader.snapshot_on(&WORKERS, &path, in_cluster || stream.is_some()).map_err(failed)?;
+        let (_, loaded) = loader.snapshot(&path, in_cluster || stream.is_some()).map_err(failed)?;
         stream.into_iter().for_each(|stream| effects.feed.restore(loader.engine, stream));
         loaded
     } else {

@@ -4,29 +4,9 @@
 //! machines' and the topology's, or one that this crate keeps, which asks [`is_broken`] where it does. In any other build that is a
 //! constant, and the variable means nothing.
 //!
-//! `.ci/mutations` has clusters of such servers do without each rule in turn. The other names are in `nuthatch_cluster::mutation`.
-
-use std::sync::OnceLock;
+//! `.ci/mutations` has clusters of such servers do without each rule in turn. The names are in `nuthatch_cluster::mutation`.
 
 use nuthatch_cluster::mutation::{Mutation, Rules};
-
-/// More rules of this crate. The released [`Mutation`] is exhaustive, so it cannot gain them.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeRule {
-    /// A replica checks `CLIENT STALENESS`.
-    Staleness,
-    /// A replica checks `CLIENT AFTER`.
-    Token,
-}
-
-const NODE_RULES: [(&str, NodeRule); 2] = [("anyage", NodeRule::Staleness), ("anyposition", NodeRule::Token)];
-
-static SKIPPED: OnceLock<NodeRule> = OnceLock::new();
-
-#[inline]
-pub(crate) fn skips(rule: NodeRule) -> bool {
-    cfg!(feature = "mutations") && SKIPPED.get() == Some(&rule)
-}
 
 /// Whether that rule is to be broken.
 #[inline]
@@ -38,10 +18,6 @@ pub(crate) fn is_broken(rule: Mutation) -> bool {
 pub(crate) fn begin() -> Result<(), String> {
     let named = std::env::var_os("NUTHATCH_WITHOUT").filter(|_| cfg!(feature = "mutations"));
     let Some(name) = named else { return Ok(()) };
-    if let Some((_, rule)) = NODE_RULES.into_iter().find(|(known, _)| name == *known) {
-        SKIPPED.get_or_init(|| rule);
-        return Ok(());
-    }
     let rule = name.to_str().and_then(Mutation::named);
     Rules::take_away(rule.ok_or_else(|| format!("NUTHATCH_WITHOUT: there is no rule '{}'", name.display()))?);
     Ok(())

@@ -6,25 +6,11 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::RwLockWriteGuard;
 
 use super::{Extent, Index, PARTS, State, read_slots};
-use crate::document::{Growth, Store, Visit};
+use crate::document::{Growth, Store};
 use crate::marks::Slots;
 use crate::prefixes::Prefixes;
 use crate::schema::KeyType;
 use crate::timer::Halt;
-
-/// A store whose scan can serve several schemas.
-#[doc(hidden)]
-pub trait SharedStore: Store {
-    /// Like [`Store::scan`], for the keys of that type that are `wanted`.
-    fn scan_wanted(
-        &self,
-        key_type: KeyType,
-        wanted: &dyn Fn(&[u8]) -> bool,
-        position: (Slot, u64),
-        now: u64,
-        visit: Visit<'_>,
-    ) -> Result<u64, Halt>;
-}
 
 /// An index, and one of its parts.
 struct Member<'a> {
@@ -44,7 +30,7 @@ impl Index {
     /// Reads the slots that these indexes of one database still lack. [`Self::refresh`] completes each index.
     pub fn read_slots_together(
         indexes: &[&Self],
-        store: &impl SharedStore,
+        store: &impl Store,
         proceed: &mut dyn FnMut() -> Result<(), Halt>,
     ) -> Result<(), Halt> {
         for number in 0..PARTS {
@@ -78,7 +64,7 @@ fn is_done(outcome: Result<(), Halt>) -> Result<bool, Halt> {
 fn read_for_group(
     number: usize,
     group: &mut [Member<'_>],
-    store: &impl SharedStore,
+    store: &impl Store,
     proceed: &mut dyn FnMut() -> Result<(), Halt>,
 ) -> Result<(), Halt> {
     let (key_type, growth, mut slots, mut scan) = group[0].work();
@@ -86,12 +72,8 @@ fn read_for_group(
     let is_covered = |key: &[u8]| prefixes.covering(0, key).next().is_some();
     let outcome = read_slots(number, &mut slots, &mut scan, proceed, |position| {
         let mut is_full = false;
-        let next = store.scan_wanted(
-            key_type,
-            &is_covered,
-            position,
-            super::NOTHING_EXPIRED,
-            &mut |key, document| {
+        let next =
+            store.scan(key_type, &is_covered, position, super::NOTHING_EXPIRED, &mut |key, document| {
                 for at in prefixes.covering(0, key) {
                     let Member { index, state } = &mut group[at];
                     is_full = is_full || (state.part.find(key).is_none() && !store.has_capacity(growth));
@@ -99,8 +81,7 @@ fn read_for_group(
                         state.part.put(&index.schema, key, document);
                     }
                 }
-            },
-        )?;
+            })?;
         if is_full { Err(Halt::Full) } else { Ok(next) }
     });
     for Member { index, state } in group {

@@ -98,7 +98,14 @@ impl Store for World {
         Ok(())
     }
 
-    fn scan(&self, _: &Schema, _: Slot, _: u64, _: u64, _: Visit<'_>) -> Result<u64, Halt> {
+    fn scan(
+        &self,
+        _: KeyType,
+        _: &dyn Fn(&[u8]) -> bool,
+        _: (Slot, u64),
+        _: u64,
+        _: Visit<'_>,
+    ) -> Result<u64, Halt> {
         Ok(0)
     }
 }

@@ -6,13 +6,13 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 
-use nuthatch_engine::{BadPiece, Context, Crc64, Loaded};
+use nuthatch_engine::{BadPiece, Context, Crc64, Loaded, PieceInput};
 
 use super::rounds::{self, TASK_LEN, Task};
 use super::{Counted, Loader, READ_BUFFER};
+use crate::SnapshotReader;
 use crate::error::Problem;
 use crate::snapshot::BlockHeader;
-use crate::{SnapshotReader, Workers};
 
 /// A longer block has a large value. The reader verifies it, and its worker reads it again, so that it is never in memory whole.
 const HELD_BLOCK_MAX: u64 = 2 << 20;
@@ -68,7 +68,6 @@ impl Loader<'_> {
     /// Loads what follows the header of the snapshot in `path`.
     pub(super) fn blocks(
         &self,
-        workers: &Workers,
         reader: &mut SnapshotReader<impl Read>,
         path: &Path,
         exact: bool,
@@ -102,7 +101,7 @@ impl Loader<'_> {
         };
         let mut checksum = Crc64::default();
         let mut total = Loaded::default();
-        rounds::run(workers, self.threads, read, load, |blocks| {
+        rounds::run(self.workers, self.threads, read, load, |blocks| {
             checksum.combine(std::mem::take(&mut blocks.checksum));
             add(&mut total, &std::mem::take(&mut blocks.loaded));
         })?;
@@ -117,20 +116,17 @@ impl Loader<'_> {
         held: Option<&[u8]>,
         exact: bool,
     ) -> Result<Loaded, Problem> {
-        let loaded = if let Some(keys) = held {
-            self.engine.load_piece(cx, header.db, keys, exact)
+        // The progress has counted these bytes already.
+        let recounted = AtomicU64::new(0);
+        let input = if let Some(keys) = held {
+            PieceInput::Held(keys)
         } else {
-            // The progress has counted these bytes already.
-            let mut file = Counted {
-                file: File::open(path)?,
-                read: &AtomicU64::new(0),
-                cancelled: &self.progress.cancelled,
-            };
+            let mut file =
+                Counted { file: File::open(path)?, read: &recounted, cancelled: &self.progress.cancelled };
             file.seek(SeekFrom::Start(header.start))?;
-            let input = BufReader::with_capacity(READ_BUFFER, file);
-            self.engine.load_piece_from(cx, header.db, input, header.len, exact)?
+            PieceInput::Streamed(BufReader::with_capacity(READ_BUFFER, file), header.len)
         };
-        match loaded {
+        match self.engine.load_piece(cx, header.db, input, exact)? {
             Ok(loaded) => Ok(loaded),
             Err(BadPiece::NoDatabase(db)) => Err(Problem::Database(db)),
             Err(error) => Err(Problem::damaged(header.at, error)),

@@ -11,9 +11,9 @@ use nuthatch_engine::{Divergence, Unapplied};
 
 use super::rounds::{self, TASK_LEN, Task};
 use super::{Loader, set_definitions};
+use crate::Position;
 use crate::error::Problem;
 use crate::frame::FrameReader;
-use crate::{Position, Workers};
 
 /// A longer record is applied where it was read, so that no copies of it queue up.
 const QUEUED_RECORD_MAX: usize = 512 * 1024;
@@ -129,7 +129,6 @@ impl Loader<'_> {
     /// Applies the records behind `position` and advances it. All frames before a torn tail are applied.
     pub(super) fn replay(
         &self,
-        workers: &Workers,
         mut reader: FrameReader<impl Read + Seek>,
         base_offset: u64,
         position: &mut Position,
@@ -170,7 +169,7 @@ impl Loader<'_> {
                 }
             }
         };
-        rounds::run(workers, self.threads, read, |partition| partition.apply(self), Partition::clear)
+        rounds::run(self.workers, self.threads, read, |partition| partition.apply(self), Partition::clear)
     }
 
     /// `frame_at` gives the offset of the frame that has a byte of `records`.

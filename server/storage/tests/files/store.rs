@@ -3,7 +3,7 @@
 //! There is no background thread, so nothing is written or synced unless the test says so.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::{fs, io};
 
 use nuthatch_engine::{
@@ -14,7 +14,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
-use nuthatch_storage::{AppendLog, Error, LoadProgress, Loader, Position, SnapshotWriter, TempFile};
+use nuthatch_storage::{AppendLog, Error, LoadProgress, Loader, Position, SnapshotWriter, TempFile, Workers};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
@@ -87,7 +87,14 @@ impl Store {
     }
 
     pub(crate) fn loader(&self) -> Loader<'_> {
-        Loader { engine: &self.engine, now: Timestamp(1 << 20), threads: 3, progress: &self.progress }
+        static WORKERS: LazyLock<Workers> = LazyLock::new(|| Workers::new(3));
+        Loader {
+            engine: &self.engine,
+            now: Timestamp(1 << 20),
+            workers: &WORKERS,
+            threads: 3,
+            progress: &self.progress,
+        }
     }
 
     pub(crate) fn with_context<R>(&self, work: impl FnOnce(&mut Context<'_>) -> R) -> R {

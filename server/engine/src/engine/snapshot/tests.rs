@@ -9,10 +9,6 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
 use super::{PartSink, SLICE, SnapshotSink, Unsaved};
-use crate::Engine;
-use crate::Rng;
-use crate::SlotDigest;
-use crate::Tuning;
 use crate::base::work;
 use crate::execute::waiting::Wait;
 use crate::store::slot::Place;
@@ -22,6 +18,7 @@ use crate::transfer::apply::tests::commands::{self, Command, DATABASES, Swarm, T
 use crate::transfer::apply::tests::{Node, Nothing, Pair};
 use crate::upkeep::eviction::{Among, Eviction, First};
 use crate::value::Limits;
+use crate::{Engine, PieceInput, Rng, SlotDigest, Tuning};
 
 #[derive(Default)]
 struct Pieces(Mutex<Vec<(usize, Vec<u8>)>>);
@@ -57,8 +54,10 @@ impl Pieces {
         for (index, (db, keys)) in self.0.lock().iter().enumerate() {
             loaded
                 .with(&Nothing, 0, |engine, cx| match index % 2 {
-                    0 => engine.load_piece(cx, *db, keys, true),
-                    _ => engine.load_piece_from(cx, *db, &keys[..], keys.len() as u64, true).unwrap(),
+                    0 => engine.load_piece(cx, *db, PieceInput::<&[u8]>::Held(keys), true).unwrap(),
+                    _ => engine
+                        .load_piece(cx, *db, PieceInput::Streamed(&keys[..], keys.len() as u64), true)
+                        .unwrap(),
                 })
                 .expect("it is valid");
         }

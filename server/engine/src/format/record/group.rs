@@ -125,20 +125,17 @@ impl<'a> Group<'a> {
         records
     }
 
-    /// Makes the records a group, unless all are of one slot in one database.
-    pub fn wrap(records: &mut Vec<u8>) {
-        if let Some((slot, true)) = first_slot(records) {
+    /// Makes the records a group. With receipts there may be no record. Without, those of one slot in one database stay as they are.
+    #[inline]
+    pub fn wrap(records: &mut Vec<u8>, receipts: Option<&[u8]>) {
+        if let Some(receipts) = receipts {
+            let first = Record::slot_of(records).ok().flatten();
+            let is_single = first.is_some_and(|(_, len)| len == records.len());
+            let subkind = if is_single { STAMPED_SINGLE } else { STAMPED };
+            prepend(records, first.map_or(0, |(slot, _)| slot.number()), subkind, receipts);
+        } else if let Some((slot, true)) = first_slot(records) {
             prepend(records, slot, ATOMIC, &[]);
         }
-    }
-
-    /// Makes the records, of which there may be none, a group with these receipts.
-    #[doc(hidden)]
-    pub fn wrap_with_receipts(records: &mut Vec<u8>, receipts: &[u8]) {
-        let first = Record::slot_of(records).ok().flatten();
-        let subkind =
-            if first.is_some_and(|(_, len)| len == records.len()) { STAMPED_SINGLE } else { STAMPED };
-        prepend(records, first.map_or(0, |(slot, _)| slot.number()), subkind, receipts);
     }
 
     /// The length of a header at the start of the bytes that a replica may pass over, or 0.

@@ -149,7 +149,7 @@ mod tests {
                     }
                 }
                 plain.extend(&records);
-                Group::wrap(&mut records);
+                Group::wrap(&mut records, None);
                 grouped.extend(&records);
             }
             let [expected, found] = [plain, grouped].map(|records: Vec<u8>| {

@@ -122,8 +122,8 @@ mod tests {
             }
             let mut records = pair.log.from(start);
             match rng.below(4) {
-                0 => Group::wrap_with_receipts(&mut records, b"receipt"),
-                _ => Group::wrap(&mut records),
+                0 => Group::wrap(&mut records, Some(b"receipt")),
+                _ => Group::wrap(&mut records, None),
             }
             batch.extend(records);
         }

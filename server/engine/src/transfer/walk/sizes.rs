@@ -5,8 +5,6 @@
 use nuthatch_proto::slot::Slot;
 
 use crate::engine::Engine;
-use crate::store::entry::Entry;
-use crate::value::Kind;
 
 impl Engine {
     /// Whether a database has ever been used.
@@ -14,51 +12,22 @@ impl Engine {
         self.databases.existing(db).is_some()
     }
 
-    /// Visits about `count` keys of a slot from a cursor on, each with its type and its bytes. Returns the next
-    /// cursor, or 0 at the end. A slot whose gate is shut counts as empty. Keys of module types have no [`Kind`], and are left out.
-    pub fn scan_sizes(
-        &self,
-        db: usize,
-        slot: Slot,
-        cursor: u64,
-        count: usize,
-        mut visit: impl FnMut(&[u8], Kind, usize),
-    ) -> u64 {
-        self.scan_entries(db, slot, cursor, count, |entry| {
-            if let Some(kind) = entry.kind() {
-                visit(entry.key(), kind, entry.memory_bytes());
-            }
-        })
-    }
-
-    /// The same for keys of all types, each with the name that TYPE gives it.
+    /// Visits about `count` keys of a slot from a cursor on, each with the name that TYPE gives it and its bytes. Returns the
+    /// next cursor, or 0 at the end. A slot whose gate is shut counts as empty.
     pub fn scan_all_sizes(
-        &self,
-        db: usize,
-        slot: Slot,
-        cursor: u64,
-        count: usize,
-        mut visit: impl FnMut(&[u8], &'static str, usize),
-    ) -> u64 {
-        self.scan_entries(db, slot, cursor, count, |entry| {
-            visit(entry.key(), entry.type_name(), entry.memory_bytes())
-        })
-    }
-
-    fn scan_entries(
         &self,
         db: usize,
         slot: Slot,
         mut cursor: u64,
         count: usize,
-        mut visit: impl FnMut(&Entry),
+        mut visit: impl FnMut(&[u8], &'static str, usize),
     ) -> u64 {
         let Some(data) = self.open_slot(db, slot).filter(|data| data.len() > 0) else { return 0 };
         let mut visited = 0;
         loop {
             cursor = data.scan(cursor, |entry| {
                 visited += 1;
-                visit(entry);
+                visit(entry.key(), entry.type_name(), entry.memory_bytes());
             });
             if cursor == 0 || visited >= count {
                 return cursor;

@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::replication::freshness::Missing;
 use nuthatch_cluster::routing::Access;
 use nuthatch_cluster::standby::history;
@@ -25,8 +26,7 @@ use crate::dispatch::route;
 use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
-use crate::sys::clock;
-use crate::sys::mutation::{self, NodeRule};
+use crate::sys::{clock, mutation};
 use crate::telemetry::totals::Total;
 
 /// How long a replica waits for a token's writes, in milliseconds.
@@ -80,11 +80,12 @@ pub(super) fn check(
     view.replication.note_reader();
     let is_within =
         |bound| view.replication.freshness.age(view.topology.applied()).is_some_and(|age| age <= bound);
-    if reads.staleness.is_some_and(|bound| !is_within(bound.into())) && !mutation::skips(NodeRule::Staleness)
+    if reads.staleness.is_some_and(|bound| !is_within(bound.into())) && !mutation::is_broken(Mutation::AnyAge)
     {
         return Err(redirect(env, session, command));
     }
-    let Some(after) = session.reads.after.as_mut().filter(|_| !mutation::skips(NodeRule::Token)) else {
+    let Some(after) = session.reads.after.as_mut().filter(|_| !mutation::is_broken(Mutation::AnyPosition))
+    else {
         return Ok(None);
     };
     let Err(missing) = at_replica(node, view, &after.token) else { return Ok(None) };

@@ -88,7 +88,7 @@ impl Records {
 
     /// Makes them a group if they change several slots or databases.
     pub(crate) fn group(&mut self) {
-        record::Group::wrap(&mut self.bytes);
+        record::Group::wrap(&mut self.bytes, None);
     }
 
     /// The size of the new buffer, if this change needs one.
@@ -212,7 +212,7 @@ impl EffectLog {
         if !self.has_receipts.load(Ordering::Relaxed) {
             self.has_receipts.store(true, Ordering::Relaxed);
         }
-        record::Group::wrap_with_receipts(&mut changes.bytes, receipts);
+        record::Group::wrap(&mut changes.bytes, Some(receipts));
         if !changes.is_empty() {
             return self.push_all(lane, changes);
         }

@@ -456,15 +456,15 @@ impl Core {
         let Some(reader) = &outgoing.reader else { return Next::Over };
         let shut = outgoing.shut.is_some();
         let rests = other_reads || self.migrations.pace.pauses(clock::monotonic());
-        let facts = Facts { shut, others_wait, rests, ..reader.facts(end) };
+        // Inherited receipts were committed before this primary began to serve.
+        let awaits_receipts = self.effects.log.has_receipts.load(Ordering::Relaxed)
+            && self.member.as_ref().is_none_or(|(_, member)| member.commit() < end);
+        let facts = Facts { shut, others_wait, rests, awaits_receipts, ..reader.facts(end) };
         let keys = reader.keys();
         outgoing.report(&facts, keys);
         let brakes = outgoing.machine.brakes(now(), &facts);
         outgoing.brake(brakes);
-        // Inherited receipts were committed before this primary began to serve.
-        let are_committed = !self.effects.log.has_receipts.load(Ordering::Relaxed)
-            || self.member.as_ref().is_some_and(|(_, member)| member.commit() >= end);
-        match outgoing.machine.step_with_receipts(now(), &facts, are_committed) {
+        match outgoing.machine.step(now(), &facts) {
             Step::Wait => Next::Nothing,
             // A script has the global lock. The reader stays here, so that the target gets its pings.
             Step::Read | Step::MakeUp if self.seat.try_turn().is_none() => Next::Nothing,

@@ -8,16 +8,10 @@ use nuthatch_proto::slot::Slot;
 use proptest::prelude::*;
 
 use super::*;
-use crate::NoEffects;
-use crate::Outline;
-use crate::RdbWriter;
-use crate::Rng;
-use crate::SnapshotSink;
-use crate::Stats;
 use crate::format::rdb::{CRC64, Value, save};
 use crate::testing::Bench;
 use crate::value::Limits;
-use crate::{Context, Loaded, Wanted};
+use crate::{Context, Loaded, NoEffects, Outline, PieceInput, RdbWriter, Rng, SnapshotSink, Stats, Wanted};
 
 /// A file in memory.
 struct Sink(Mutex<RdbWriter<Vec<u8>>>);
@@ -310,9 +304,9 @@ fn a_load_pauses_by_the_bytes_that_it_makes() {
     engine.set_loading_pause(|| PAUSES.set(PAUSES.get() + 1));
     engine.load(&mut cx, &file[..]).unwrap();
     assert!(PAUSES.take() >= 10);
-    engine.load_piece(&cx, 1, &piece, true).unwrap();
+    engine.load_piece(&cx, 1, PieceInput::<&[u8]>::Held(&piece), true).unwrap().unwrap();
     assert!(PAUSES.take() >= 10);
-    engine.load_piece_from(&cx, 2, &piece[..], piece.len() as u64, true).unwrap().unwrap();
+    engine.load_piece(&cx, 2, PieceInput::Streamed(&piece[..], piece.len() as u64), true).unwrap().unwrap();
     assert!(PAUSES.take() >= 10);
 }
 
