@@ -29,7 +29,6 @@ mod frame_decode;
 mod function_library;
 #[cfg(test)]
 mod json;
-#[doc(hidden)]
 pub mod memcached;
 #[cfg(test)]
 mod memcached_binary;

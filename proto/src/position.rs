@@ -17,12 +17,10 @@ pub const SHARDS_MAX: usize = 1024;
 /// The text is not a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("Invalid position token: pass a reply of CLIENT POSITION unchanged")]
-#[non_exhaustive]
 pub struct InvalidToken;
 
 /// A point in one shard's replication log. Later points compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Point {
     /// The metadata index at which the shard last started empty.
     pub history: LogIndex,

@@ -52,7 +52,6 @@ impl Node for SocketAddr {
 
 /// The roles that nodes have at first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Shape {
     /// The primaries come first and share the slots evenly. Nodes after the replicas have no role.
     Sharded {
@@ -67,7 +66,6 @@ pub enum Shape {
 
 /// The nodes of a cluster, as a slice.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Cluster<N = Server> {
     /// In the order of the [`Shape`].
     pub nodes: Vec<N>,

@@ -45,16 +45,17 @@ macro_rules! simulate {
 }
 
 /// What the replay command needs to build the same programs.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
+    /// The name of the test target.
     pub name: &'static str,
+    /// The server's binary, if the build has named one.
     pub server: Option<&'static str>,
 }
 
 /// The return value of a test that has passed.
-#[doc(hidden)]
 pub trait Passed {
+    /// The result of a test that passed.
     fn passed() -> Self;
 }
 
@@ -79,7 +80,6 @@ pub fn is_active() -> bool {
 }
 
 /// Returns true if the caller is to run the test's body. Otherwise the body has passed with every seed.
-#[doc(hidden)]
 #[track_caller]
 pub fn enter(default_seeds: &[u64], target: Target) -> bool {
     if is_active() {

@@ -32,7 +32,6 @@ const STEP_MS: u64 = 5;
 
 /// A rule that a run breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mistake {
     /// The owner runs a request in any epoch.
     NoEpochCheck,
@@ -52,7 +51,6 @@ pub enum Mistake {
 
 /// How a run is made.
 #[derive(Debug, Default, Clone, Copy)]
-#[non_exhaustive]
 pub struct Options {
     /// The rule to break.
     pub mistake: Option<Mistake>,
@@ -63,7 +61,6 @@ pub struct Options {
 
 /// How many requests had each outcome.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// Answered from a receipt.
     pub recovered: u64,

@@ -5,11 +5,10 @@
 //! and [`standby_sim`] two clusters. `entry_sim` adds entry nodes to a shard or a migration. [`transcript`] replays files of
 //! commands and replies.
 
-#[doc(hidden)]
 pub mod entry_sim;
 mod events;
 pub mod handover_sim;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "many names need no comment")]
 pub mod register;
 pub mod shard_sim;
 pub mod sim;

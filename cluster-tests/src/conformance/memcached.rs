@@ -51,7 +51,6 @@ const UNITS: [&str; 16] = [
 
 /// One program of tests, on one kind of deployment.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Unit {
     /// `memcached` or `memcached-cluster`.
     pub suite: &'static str,

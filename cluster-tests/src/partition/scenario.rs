@@ -683,7 +683,6 @@ pub const ELSEWHERE: [(u32, &str, &str); 1] =
     [(21, "packets that come twice or in another order", "cargo test -p nuthatch-sim --test protocols")];
 
 /// Every scenario: [`ALL`], then those for proxy ports, the single layout and a standby.
-#[doc(hidden)]
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     ALL.iter().chain(deployments::ROWS.iter().map(|(_, scenario)| scenario))
 }

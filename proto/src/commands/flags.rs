@@ -121,7 +121,7 @@ bitflags! {
 
 impl Flags {
     /// Its flags' words, as COMMAND prints them; what is not for clients to know has none.
-    pub fn words(self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn words(self) -> impl Iterator<Item = &'static str> {
         const WORDS: [(Flags, &str); 19] = [
             (Flags::WRITE, "write"),
             (Flags::READONLY, "readonly"),

@@ -94,7 +94,7 @@ pub struct KeySpec {
 
 impl KeyFlags {
     /// Its flags' words, as COMMAND prints them.
-    pub fn words(self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn words(self) -> impl Iterator<Item = &'static str> {
         const WORDS: [(KeyFlags, &str); 11] = [
             (KeyFlags::RO, "RO"),
             (KeyFlags::RW, "RW"),

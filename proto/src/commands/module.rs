@@ -4,7 +4,6 @@ use super::{Acl, CommandSpec};
 
 /// A built-in module, as clients discover it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Module {
     /// Its name in MODULE LIST.
     pub name: &'static str,

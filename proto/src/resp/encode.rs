@@ -95,7 +95,6 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Like [`Self::fallible`], but asks only for the added bytes. For an allocator that grows a block without holding it twice.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn metered(self, can_grow: fn(usize) -> bool) -> Self {
@@ -110,13 +109,12 @@ impl<'a> ReplyWriter<'a> {
         Self { attaches, ..self }
     }
 
-    #[doc(hidden)]
+    /// Whether large strings are attached by reference.
     pub fn is_attaching(&self) -> bool {
         self.attaches
     }
 
     /// Lets `write` grow the buffer by another rule than that of [`Self::metered`].
-    #[doc(hidden)]
     #[inline]
     pub fn with_meter<R>(&mut self, can_grow: fn(usize) -> bool, write: impl FnOnce(&mut Self) -> R) -> R {
         let outer = std::mem::replace(&mut self.admission, Admission::Growth(can_grow));
@@ -126,7 +124,6 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// About how much a metered buffer grows for `more` bytes.
-    #[doc(hidden)]
     #[inline]
     pub fn growth_for(&self, more: usize) -> usize {
         let capacity = self.out.capacity();
@@ -253,7 +250,6 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// A writer with the same protocol and limits, for a reply that is built in another buffer.
-    #[doc(hidden)]
     pub fn with_buffer<'b>(&self, out: &'b mut Vec<u8>) -> ReplyWriter<'b> {
         ReplyWriter {
             most: self.remaining(),
@@ -263,7 +259,6 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Appends the output of such a writer, cut or whole. An empty buffer is exchanged for it instead.
-    #[doc(hidden)]
     pub fn append(&mut self, other: &mut ReplyWriter<'_>) {
         if self.out.is_empty() && self.out.capacity() < other.out.len() {
             std::mem::swap(self.out, other.out);
@@ -363,7 +358,6 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Attaches a bulk string of `len` bytes if it can. Otherwise it writes nothing, and returns false.
-    #[doc(hidden)]
     pub fn try_attach(&mut self, len: usize, lend: impl FnOnce() -> Option<Loan>) -> bool {
         let attaches = self.attaches && len <= self.most && !self.is_cut() && self.reserve(HEADER_MAX + 2);
         let Some(loan) = attaches.then(lend).flatten() else { return false };
@@ -375,7 +369,6 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// How many bytes the buffer holds, including earlier replies.
-    #[doc(hidden)]
     pub fn buffered(&self) -> usize {
         self.out.len()
     }

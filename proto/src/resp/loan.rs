@@ -25,13 +25,11 @@ impl Loan {
     }
 
     /// One of a buffer of `len` bytes that it makes when they are first read.
-    #[doc(hidden)]
     pub fn lazy(buffer: impl AsRef<[u8]> + Send + Sync + 'static, len: usize) -> Self {
         Self { buffer: Arc::new(buffer), range: 0..len }
     }
 
     /// Its length, without reading the buffer.
-    #[doc(hidden)]
     pub fn size(&self) -> usize {
         self.range.len()
     }
@@ -86,7 +84,7 @@ impl Attachments {
     }
 
     /// How many of those go behind an offset.
-    pub fn bytes_after(&self, offset: usize) -> usize {
+    pub(crate) fn bytes_after(&self, offset: usize) -> usize {
         self.list.iter().rev().take_while(|one| one.at > offset).map(|one| one.bytes.size()).sum()
     }
 

@@ -8,7 +8,6 @@ use crate::manifest::ManifestError;
 
 /// A failed backup or restore.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the messages document the variants")]
 pub enum Error {
     #[error("cannot start the IO threads: {0}")]

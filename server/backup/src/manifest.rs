@@ -40,7 +40,6 @@ pub(crate) struct FileEntry {
 
 /// Why a manifest is invalid.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the messages document the variants")]
 pub enum ManifestError {
     #[error("it is not a backup manifest: {0}")]

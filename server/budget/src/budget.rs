@@ -10,7 +10,7 @@ use crate::limits::{Limits, MIB, RESERVED_FROM, Share, UNLIMITED, scaled};
 use crate::reservation::{Load, Reservations};
 
 /// The least history that the default backlog keeps in a large node.
-pub const HISTORY_MIN: u64 = 4 * MIB;
+pub(crate) const HISTORY_MIN: u64 = 4 * MIB;
 
 /// The most that in-sync replicas may lack before writes wait. It fills the largest window twice.
 const IN_SYNC_LAG_MAX: u64 = 16 * MIB;

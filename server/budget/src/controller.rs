@@ -132,7 +132,7 @@ impl DataState {
 
 impl ProcessState {
     /// For a command that finds the process above its mark: the gate for a write that needs memory, the ceiling for a read.
-    pub fn admit(self, needs_memory: bool) -> Admission {
+    pub(crate) fn admit(self, needs_memory: bool) -> Admission {
         match self {
             Self::Exhausted if needs_memory => Admission::Refuse,
             Self::Exhausted => Admission::Run,
@@ -143,7 +143,7 @@ impl ProcessState {
     }
 
     /// Whether nothing more can be reclaimed.
-    pub fn is_stalled(self) -> bool {
+    pub(crate) fn is_stalled(self) -> bool {
         matches!(self, Self::Tight | Self::Exhausted)
     }
 

@@ -152,7 +152,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub const NONE: Self = Self {
+    pub(crate) const NONE: Self = Self {
         maxmemory: UNLIMITED,
         process: UNLIMITED,
         container: UNLIMITED,

@@ -15,7 +15,8 @@ use std::cmp::Reverse;
 use nuthatch_proto::ids::NodeId;
 
 pub use self::reconcile::{Step, is_pending, next_steps};
-pub use self::request::{Plan, RECENT_REMOVALS, Request};
+pub(crate) use self::request::RECENT_REMOVALS;
+pub use self::request::{Plan, Request};
 use crate::topology::{Grant, Rejected, Shard, Topology};
 
 fn shard_of(topology: &Topology, node: NodeId) -> Result<&Shard, String> {

@@ -60,12 +60,12 @@ pub const TICK_MS: u64 = 50;
 pub const HEARTBEAT_TICKS: usize = 2;
 /// Ticks without a leader after which a follower may stand for election, and for which a leader goes on without hearing
 /// from a majority. Each waits up to twice as long, see `election`.
-pub const ELECTION_TICKS: usize = 10;
+pub(crate) const ELECTION_TICKS: usize = 10;
 /// How many ticks a driver may make up for at once after it was stopped (SIGSTOP, a suspended machine). Time that passed
 /// unseen must not look like a leader that was silent for all of it.
 pub const CATCH_UP_TICKS_MAX: u64 = ELECTION_TICKS as u64;
 /// The longest proposal, encoded. A transaction of the largest number of changes is below it.
-pub const PROPOSAL_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const PROPOSAL_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a machine is told about its surroundings.
 #[derive(Debug, Clone, Copy)]

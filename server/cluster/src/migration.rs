@@ -71,7 +71,6 @@ impl Default for Limits {
 
 impl Limits {
     /// The limits for a lease of that length. A cluster that tolerates longer stalls of a primary tolerates them in a handover too.
-    #[doc(hidden)]
     pub fn with_lease(lease_ms: u64) -> Self {
         let base = Self::default();
         Self { pause_ms: lease_ms / 2, silence_ms: base.silence_ms.max(lease_ms), ..base }

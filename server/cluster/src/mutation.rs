@@ -151,7 +151,7 @@ impl Mutation {
     ];
 
     /// Those of slots that move which only an operator would miss: the simulator has none.
-    pub const OF_OPERATION: [(&'static str, Self); 3] = [
+    pub(crate) const OF_OPERATION: [(&'static str, Self); 3] = [
         ("earlydrop", Self::EarlyDrop),
         ("showstaging", Self::ShowStaging),
         ("flushignored", Self::FlushIgnored),

@@ -34,14 +34,15 @@ pub struct Member {
 }
 
 /// What a member weighs if nobody says otherwise.
-pub const USUAL_WEIGHT: u32 = 100;
+pub(crate) const USUAL_WEIGHT: u32 = 100;
 
 /// The heaviest a member can be; what is above counts as this.
-pub const MAX_WEIGHT: u32 = 1000;
+pub(crate) const MAX_WEIGHT: u32 = 1000;
 
 impl Member {
     /// A shard of the usual weight.
-    pub fn new(shard: ShardId) -> Self {
+    #[cfg(test)]
+    pub(crate) fn new(shard: ShardId) -> Self {
         Self { shard, weight: USUAL_WEIGHT }
     }
 }
@@ -66,7 +67,8 @@ pub struct Plan {
 
 impl Plan {
     /// How many slots change their owner.
-    pub fn moved(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn moved(&self) -> usize {
         self.moves.iter().map(|step| step.slots.len()).sum()
     }
 }

@@ -87,7 +87,7 @@ impl Standing {
     }
 
     /// Whether this node may serve keys and hears the metadata group.
-    pub fn is_ok(&self, contact: MetadataContact) -> bool {
+    pub(crate) fn is_ok(&self, contact: MetadataContact) -> bool {
         self.serves && contact == MetadataContact::Valid
     }
 }

@@ -45,7 +45,6 @@ pub trait Primary {
     /// Where that log ends.
     fn end(&self) -> u64;
     /// The logs that its data came from; `None` below cluster version 5, which stores none.
-    #[doc(hidden)]
     fn ancestry(&self) -> Option<Ancestry> {
         None
     }

@@ -71,9 +71,9 @@ use slots::{NOBODY, ShardIndex, SlotTable};
 /// How many members a cluster may have.
 pub const MAX_NODES: usize = 1024;
 /// How many forgotten nodes are remembered, so that forgetting one again is no error.
-pub const MAX_TOMBSTONES: usize = 1024;
+pub(crate) const MAX_TOMBSTONES: usize = 1024;
 /// How many cluster-wide settings there may be.
-pub const MAX_SETTINGS: usize = 256;
+pub(crate) const MAX_SETTINGS: usize = 256;
 
 /// The cluster as agreed at one index of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,7 +172,7 @@ impl Topology {
     }
 
     /// The highest epoch shown to clients: that of the shard that changed last.
-    pub fn current_epoch(&self) -> Epoch {
+    pub(crate) fn current_epoch(&self) -> Epoch {
         self.shards.iter().map(Shard::shown_epoch).max().unwrap_or_default()
     }
 
@@ -187,7 +187,7 @@ impl Topology {
     }
 
     /// Whether that incarnation is its node's current one, and not declared failed.
-    pub fn is_running(&self, grant: Grant) -> bool {
+    pub(crate) fn is_running(&self, grant: Grant) -> bool {
         self.node(grant.node)
             .is_some_and(|node| node.incarnation == grant.incarnation && node.state == NodeState::Active)
     }
@@ -289,7 +289,8 @@ impl Topology {
     }
 
     /// All cluster-wide settings, ascending by key.
-    pub fn settings(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
+    #[cfg(test)]
+    pub(crate) fn settings(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         self.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 

@@ -6,7 +6,7 @@
 use crate::replication::timing::Time;
 
 /// No window is larger. A receiver must expect so many bytes after its last acknowledgement.
-pub const WINDOW_MAX: u64 = 8 * 1024 * 1024;
+pub(crate) const WINDOW_MAX: u64 = 8 * 1024 * 1024;
 
 /// Bytes may queue for one more round trip, within these bounds.
 const QUEUE_MIN_MS: u64 = 20;
@@ -105,7 +105,7 @@ impl Window {
     }
 
     /// How many bytes are unacknowledged.
-    pub fn in_flight(&self) -> u64 {
+    pub(crate) fn in_flight(&self) -> u64 {
         self.sent - self.acked
     }
 

@@ -22,7 +22,6 @@ const KEY_GROUPS_MAX: usize = 64;
 
 /// The rules of one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatabaseRules {
     /// `database-maxmemory` in bytes; 0 for none.
     pub limit: u64,
@@ -39,7 +38,6 @@ pub struct DatabaseRules {
 
 /// The rules of all databases.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryRules {
     /// Every database, or none if no option names any.
     pub databases: Vec<DatabaseRules>,
@@ -53,7 +51,6 @@ pub struct MemoryRules {
 
 impl MemoryRules {
     /// The patterns of `key-groups`.
-    #[doc(hidden)]
     pub fn key_groups(&self) -> &[String] {
         &self.key_groups
     }

@@ -301,18 +301,9 @@ impl Config {
         }
     }
 
-    /// Writes the values into the file they came from (`CONFIG REWRITE`).
-    pub fn rewrite(&self) -> Result<(), SetError> {
-        self.write(None, &[])
-    }
-
-    /// Like [`Self::rewrite`], and replaces the `user` lines unless there is an ACL file.
-    pub fn rewrite_with_users(&self, users: Users) -> Result<(), SetError> {
-        self.rewrite_in_cluster(users, &[])
-    }
-
-    /// Like [`Self::rewrite_with_users`], with the cluster's values in place of the node's own.
-    pub fn rewrite_in_cluster(&self, mut users: Users, agreed: &[(&str, String)]) -> Result<(), SetError> {
+    /// Writes the values into the file they came from (`CONFIG REWRITE`), with those that the cluster has `agreed` in place of the
+    /// node's own. Replaces the `user` lines unless there is an ACL file.
+    pub fn rewrite(&self, mut users: Users, agreed: &[(&str, String)]) -> Result<(), SetError> {
         let settings = self.settings();
         // A line that only repeats `requirepass` would override a later edit of that option.
         let implied = User::unrestricted(settings.requirepass.as_deref(), settings.acl.options);
@@ -447,7 +438,7 @@ mod tests {
         let mut users = start().declared().users.clone();
         users.remove("gone");
         let default = (DEFAULT_USER.to_owned(), Arc::new(User::unrestricted(Some("a"), Default::default())));
-        start().rewrite_with_users(users.clone().into_iter().chain([default]).collect()).unwrap();
+        start().rewrite(users.clone().into_iter().chain([default]).collect(), &[]).unwrap();
         assert_eq!(start().declared().users, users);
         assert_eq!(config(&path.display().to_string()).declared().users, users);
         assert!(!fs::read_to_string(&path).unwrap().contains("secret"));
@@ -530,7 +521,7 @@ mod tests {
         );
         assert_eq!(config.settings().timeout, 5);
         assert_eq!(
-            config.rewrite().map_err(|e| e.to_string()),
+            config.rewrite(Default::default(), &[]).map_err(|e| e.to_string()),
             Err("ERR The server is running without a config file".to_owned())
         );
     }

@@ -19,7 +19,6 @@ const PORTS: [(&str, bool); 6] = [
 
 /// The options of the Sentinel port, except for the text `sentinel-master-name`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SentinelSettings {
     /// `sentinel-port`; 0 for none.
     pub port: u16,
@@ -35,7 +34,6 @@ pub struct SentinelSettings {
 
 /// The options of the proxy port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProxySettings {
     /// `proxy-port`; 0 for none.
     pub port: u16,
@@ -48,19 +46,15 @@ pub struct ProxySettings {
     /// `proxy-split-transactions`.
     pub split_transactions: bool,
     /// `proxy-only`.
-    #[doc(hidden)]
     pub only: bool,
     /// `proxy-resend`.
-    #[doc(hidden)]
     pub resends: bool,
     /// `proxy-uncertain close`.
-    #[doc(hidden)]
     pub closes_if_uncertain: bool,
 }
 
 /// The options of the Memcached port, except for the text `memcached-user`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemcachedSettings {
     /// `memcached-port`; 0 for none.
     pub port: u16,
@@ -81,7 +75,6 @@ impl MemcachedSettings {
 
 impl ServiceSettings {
     /// The ports whose requests a cluster node forwards; 0 for each that is not set.
-    #[doc(hidden)]
     pub fn forwarding_ports(&self) -> [u16; 4] {
         [self.proxy.port, self.proxy.tls_port, self.memcached.port, self.memcached.tls_port]
     }

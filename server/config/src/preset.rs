@@ -46,7 +46,7 @@ mod tests {
         config
             .set(&[("maxmemory-policy".to_owned(), "noeviction".to_owned())], false, |_, _| Ok(()))
             .unwrap();
-        config.rewrite().unwrap();
+        config.rewrite(Default::default(), &[]).unwrap();
         assert_eq!(values(&load()), ["noeviction", "yes", "no"]);
         assert!(!fs::read_to_string(&path).unwrap().contains("cluster-restart-empty"));
     }

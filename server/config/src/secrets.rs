@@ -99,7 +99,7 @@ mod tests {
         else {
             return Err(errors[0].to_string());
         };
-        config.rewrite().unwrap();
+        config.rewrite(Default::default(), &[]).unwrap();
         // The directory does not outlive this call.
         let rewritten = fs::read_to_string(path).unwrap().replace("\ndir ", "\n# dir ");
         Ok((config.settings().requirepass.clone().unwrap_or_default(), rewritten))

@@ -28,7 +28,6 @@ pub enum LogFormat {
 
 /// How the process behaves as a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServiceSettings {
     /// `daemonize`.
     pub daemonize: bool,

@@ -24,7 +24,6 @@ impl OptionSpec {
     }
 }
 
-#[doc(hidden)]
 impl Config {
     /// The main name of an option that can be shared.
     pub fn shared_name(name: &str) -> Option<&'static str> {
@@ -41,7 +40,7 @@ impl Config {
     }
 
     /// The value in effect, as CONFIG REWRITE would write it.
-    pub fn own_value(&self, name: &str) -> Option<String> {
+    pub(crate) fn own_value(&self, name: &str) -> Option<String> {
         Some(self.values.lock().get(options::find(name)?).to_owned())
     }
 

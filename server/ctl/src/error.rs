@@ -7,7 +7,6 @@ use crate::output::Exit;
 
 /// Why a subcommand failed. `Display` is one line.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The node on the command line cannot be reached.
     #[error("{address}: {reason}")]

@@ -24,7 +24,6 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(300);
 const SHARE_MIN: f64 = 0.005;
 
 /// The arguments of `insight`.
-#[doc(hidden)]
 #[derive(Debug, clap::Args)]
 pub struct Insight {
     #[command(flatten)]

@@ -24,7 +24,6 @@ mod status;
 mod survey;
 
 pub use error::Error;
-#[doc(hidden)]
 pub use insight::Insight;
 pub use output::Exit;
 pub use standby::Standby;

@@ -10,7 +10,6 @@ use crate::Error;
 
 /// The exit status of a subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Exit {
     /// Done, or healthy.
     Success = 0,

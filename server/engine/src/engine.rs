@@ -254,7 +254,6 @@ impl Engine {
     }
 
     /// The same with a fixed timeout for each guard.
-    #[doc(hidden)]
     pub fn stand_still_within<R>(&self, timeout: Duration, work: impl FnOnce() -> R) -> Option<R> {
         self.turns.stand_still_within(timeout, work)
     }
@@ -299,7 +298,6 @@ impl Engine {
     }
 
     /// The databases that were ever used, in ascending order.
-    #[doc(hidden)]
     pub fn used_databases(&self) -> impl Iterator<Item = usize> {
         self.databases.used_from(0).map(|(db, _)| db)
     }
@@ -362,14 +360,12 @@ impl Engine {
     }
 
     /// The databases that statistics list: the usual 16, and all up to the last that was ever used.
-    #[doc(hidden)]
     pub fn listed_databases(&self) -> Range<usize> {
         let used = self.used_databases().last().map_or(0, |db| db + 1);
         0..used.max(16).min(self.databases())
     }
 
     /// Limits the memory of the slots that large databases other than the first keep for good, because that is faster.
-    #[doc(hidden)]
     pub fn limit_permanent_slots(&self, bytes: usize) {
         self.databases.defaults.limit_permanent(bytes);
     }
@@ -377,11 +373,6 @@ impl Engine {
     /// How many keys a slot has, as CLUSTER COUNTKEYSINSLOT counts them: those past their deadline too.
     pub fn count_keys_in_slot(&self, db: usize, slot: Slot) -> usize {
         self.report(OnBusy::Wait).count_keys_in_slot(db, slot)
-    }
-
-    /// Up to `count` keys of a slot.
-    pub fn keys_in_slot(&self, db: usize, slot: Slot, count: usize) -> Vec<Vec<u8>> {
-        self.report(OnBusy::Wait).keys_in_slot(db, slot, count)
     }
 
     /// Whether commands run on a slot now.
@@ -483,7 +474,6 @@ impl Engine {
     }
 
     /// Whether anything waits for [`Self::reclaim`]. [`Self::lazyfree`] counts only keys.
-    #[doc(hidden)]
     pub fn has_garbage(&self) -> bool {
         !self.hash.reclaim.is_empty()
     }
@@ -506,11 +496,6 @@ impl Engine {
     /// Whether that memory has been given back since.
     pub fn is_paid(&self, debt: Debt) -> bool {
         self.hash.reclaim.is_paid(debt)
-    }
-
-    /// How many hashes of a database have fields that expire. It looks into every slot with keys.
-    pub fn expiring_hashes(&self, db: usize) -> usize {
-        self.report(OnBusy::Wait).expiring_hashes(db)
     }
 
     /// A database in numbers, but for its slots whose gate is shut. Walks them: for INFO, not for every command.

@@ -74,7 +74,7 @@ pub enum Kind {
 
 impl Kind {
     /// The name TYPE answers and SCAN's TYPE takes.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::String => "string",
             Self::List => "list",
@@ -111,7 +111,7 @@ impl Object {
     }
 
     /// Its type.
-    pub fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         match self {
             Self::Hash(_) => Kind::Hash,
             Self::List(_) => Kind::List,
@@ -122,7 +122,7 @@ impl Object {
     }
 
     /// How many elements it has.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Hash(hash) => hash.len(),
             Self::List(list) => list.len(),
@@ -133,7 +133,7 @@ impl Object {
     }
 
     /// What OBJECT ENCODING calls its present form.
-    pub fn encoding(&self) -> &'static str {
+    pub(crate) fn encoding(&self) -> &'static str {
         match self {
             Self::Hash(hash) => hash.encoding(),
             Self::List(list) => list.encoding(),
@@ -144,7 +144,7 @@ impl Object {
     }
 
     /// The heap memory it holds, in bytes.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match self {
             Self::Hash(hash) => hash.memory_bytes(),
             Self::List(list) => list.memory_bytes(),
@@ -167,7 +167,7 @@ impl Object {
     }
 
     /// How many allocations dropping it frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         match self {
             Self::Hash(hash) => hash.free_effort(),
             Self::List(list) => list.free_effort(),
@@ -257,7 +257,7 @@ impl Object {
     }
 
     /// Whether nothing is left of it, so that it must not stay in the store. Of a stream something always is.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0 && self.kind() != Kind::Stream
     }
 }

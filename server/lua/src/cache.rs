@@ -131,7 +131,7 @@ impl Scripts {
     }
 
     /// How often all were forgotten: interpreters forget what they have compiled by it.
-    pub fn flushed(&self) -> u64 {
+    pub(crate) fn flushed(&self) -> u64 {
         self.cache.lock().flushed
     }
 
@@ -155,7 +155,6 @@ impl Scripts {
     }
 
     /// Evicts EVAL texts until they take at most `bytes_max`. The most recently used one stays whatever its size.
-    #[doc(hidden)]
     pub fn shrink_to(&self, bytes_max: usize) {
         let mut cache = self.cache.lock();
         while cache.evictable.len() > 1 && cache.evictable_bytes > bytes_max {
@@ -164,7 +163,6 @@ impl Scripts {
     }
 
     /// Whether the pinned scripts would take at most `bytes_max` with this text.
-    #[doc(hidden)]
     pub fn can_pin(&self, text: &[u8], bytes_max: usize) -> bool {
         let pinned_bytes = self.cache.lock().pinned_bytes;
         if pinned_bytes + text.len() <= bytes_max {

@@ -56,31 +56,9 @@ impl Library {
 }
 
 impl Catalog {
-    /// The catalog of other libraries. Only code that differs from this one's runs.
-    ///
-    /// Also returns the names of the new libraries that fail or take another's function name, each with an error reply.
-    pub fn with_code<'a>(
-        &self,
-        all: impl Iterator<Item = (&'a str, &'a Arc<[u8]>)>,
-        memory_limit: usize,
-        timeout: Duration,
-    ) -> (Self, Vec<(&'a str, String)>) {
-        let all: BTreeMap<_, _> = all.collect();
-        let mut next = self.clone();
-        let removed = self.libraries.keys().filter(|name| !all.contains_key(name.as_str()));
-        next.apply(Update(removed.map(|name| (name.clone(), None)).collect()));
-        let is_new = |(name, code): &(&str, &Arc<[u8]>)| {
-            self.libraries.get(*name).is_none_or(|old| old.code != **code)
-        };
-        let changes = all.into_iter().filter(is_new).map(|(name, code)| (name, Some(code)));
-        let (update, problems) = next.prepare(changes, memory_limit, timeout);
-        next.apply(update);
-        (next, problems)
-    }
-
     /// Runs the code of libraries that change; one without code is removed. The cost does not depend on the other libraries.
     ///
-    /// Also returns the problems, as [`Self::with_code`] does.
+    /// Also returns the names of the libraries that fail or take another's function name, each with an error reply.
     pub fn prepare<'a>(
         &self,
         changes: impl Iterator<Item = (&'a str, Option<&'a Arc<[u8]>>)>,
@@ -153,7 +131,6 @@ impl Catalog {
     }
 
     /// The bytes of Lua heap that all libraries take in an interpreter that has loaded them.
-    #[doc(hidden)]
     pub fn heap_bytes(&self) -> usize {
         self.heap.values().sum()
     }
@@ -183,12 +160,6 @@ impl Functions {
         Arc::clone(&self.catalog.lock())
     }
 
-    /// Replaces it. A function that is running ends with its old code.
-    pub fn publish(&self, catalog: Catalog) {
-        *self.catalog.lock() = Arc::new(catalog);
-        self.version.fetch_add(1, Ordering::Release);
-    }
-
     /// Changes it in place, unless a reader still holds it.
     pub fn update(&self, update: Update) {
         Arc::make_mut(&mut self.catalog.lock()).apply(update);
@@ -200,7 +171,7 @@ impl Functions {
     }
 
     /// What is known of a function without running it.
-    pub fn get(&self, name: &[u8]) -> Option<Arc<Source>> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Arc<Source>> {
         self.catalog.lock().find(name).map(|(library, index)| Arc::clone(&library.functions[index].1))
     }
 

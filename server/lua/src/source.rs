@@ -157,12 +157,12 @@ impl Source {
     }
 
     /// What Lua is to compile.
-    pub fn lua(&self) -> &[u8] {
+    pub(crate) fn lua(&self) -> &[u8] {
         &self.text[self.begin..]
     }
 
     /// How many bytes it takes, roughly.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + self.text.len()
     }
 }

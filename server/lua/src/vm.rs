@@ -178,7 +178,6 @@ impl Vm {
     }
 
     /// Has a function asked before the heap grows, always the same one. To be called before each run, and before [`Self::set_limit`].
-    #[doc(hidden)]
     #[inline]
     pub fn meter_growth(&mut self, can_allocate: fn(usize) -> bool) {
         self.machine.meter_growth(can_allocate);

@@ -27,12 +27,8 @@ mod tests;
 mod text;
 mod words;
 
-#[doc(hidden)]
 pub use self::codec::{Codec, Progress};
-#[doc(hidden)]
-pub use self::request::KEY_MAX;
-#[doc(hidden)]
 pub use self::stats::{Counter, Host, Recognized, StatsGroup};
 
-#[doc(hidden)]
+/// The reply of `version`.
 pub const VERSION: &str = version!();

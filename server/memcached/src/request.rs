@@ -10,7 +10,7 @@ use crate::stats::{Host, StatsGroup};
 use crate::words::{Words, put_length};
 
 /// The longest key.
-pub const KEY_MAX: usize = 250;
+pub(crate) const KEY_MAX: usize = 250;
 
 /// The longest user name and password together.
 pub(crate) const LOGIN_MAX: usize = 4096;

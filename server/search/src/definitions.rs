@@ -44,7 +44,7 @@ fn damaged() -> Error {
 
 impl Definitions {
     /// Adds a definition, unless its name is taken or a limit is reached.
-    pub fn create(&mut self, db: usize, schema: Arc<Schema>) -> Result<()> {
+    pub(crate) fn create(&mut self, db: usize, schema: Arc<Schema>) -> Result<()> {
         if self.resolve(db, schema.name()).is_some() {
             return Err(Error::IndexExists);
         }
@@ -139,7 +139,6 @@ impl Definitions {
     }
 }
 
-#[doc(hidden)]
 impl Definitions {
     /// The index that has this name or alias.
     pub fn resolve(&self, db: usize, name: &[u8]) -> Option<&Arc<Schema>> {
@@ -173,6 +172,7 @@ impl Definitions {
         self.aliases.remove(&(db, name.to_vec())).map(drop).ok_or(Error::UnknownAlias)
     }
 
+    /// Removes the aliases whose index is gone.
     pub fn remove_dangling_aliases(&mut self) {
         self.aliases.retain(|(db, _), alias| self.indexes.contains_key(&(*db, alias.index.clone())));
     }

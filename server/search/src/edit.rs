@@ -11,7 +11,6 @@ use crate::schema::{ENCODED_MAX, NAME_MAX, Schema};
 use crate::words::Words;
 
 /// A change to the definitions of one database.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub enum Edit {
     Create(Arc<Schema>),

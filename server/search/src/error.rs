@@ -2,7 +2,6 @@
 
 /// `Display` is the reply. Clients match the texts that have no error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the messages document the variants")]
 pub enum Error {
     #[error("Unknown index name")]
@@ -31,20 +30,16 @@ pub enum Error {
     Incomplete,
     #[error("TRYAGAIN The shards disagree on the definition of the index")]
     Mismatch,
-    #[doc(hidden)]
     #[error("ERR Timeout limit would be reached behind the queries that are waiting (see search-timeout)")]
     Overloaded,
-    #[doc(hidden)]
     #[error("Alias does not exist")]
     UnknownAlias,
-    #[doc(hidden)]
     #[error("Alias already exists")]
     AliasExists,
 }
 
 impl Error {
     /// Reads another node's error reply, if it is one that the caller acts on.
-    #[doc(hidden)]
     pub fn from_reply(reply: &[u8]) -> Option<Self> {
         let text = reply.strip_prefix(b"-")?;
         Some(Self::UnknownCursor).filter(|known| text.starts_with(known.to_string().as_bytes()))

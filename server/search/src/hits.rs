@@ -82,7 +82,7 @@ impl Hits {
     }
 
     /// The keys, best first.
-    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.best.keys().map(|(_, key)| &key[..])
     }
 

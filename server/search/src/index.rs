@@ -144,7 +144,6 @@ impl Index {
     }
 
     /// Why it still has whole slots to read, if it has any.
-    #[doc(hidden)]
     pub fn build(&self) -> Option<Growth> {
         let dirty = self.dirty.load(Relaxed);
         (0..PARTS).filter(|number| dirty >> number & 1 == 1).find_map(|number| {

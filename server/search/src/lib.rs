@@ -9,6 +9,7 @@
 mod cursors;
 mod definitions;
 mod document;
+#[expect(missing_docs, reason = "many names need no comment")]
 mod edit;
 mod error;
 mod expression;
@@ -25,6 +26,7 @@ mod prefixes;
 mod query;
 mod quota;
 mod request;
+#[expect(missing_docs, reason = "many names need no comment")]
 mod round;
 mod scan;
 mod schema;
@@ -41,7 +43,6 @@ mod words;
 pub use cursors::{Cursors, Owner};
 pub use definitions::Definitions;
 pub use document::{Document, Growth, Item, NEVER, Store, Visit};
-#[doc(hidden)]
 pub use edit::Edit;
 pub use error::Error;
 pub use hits::Hits;
@@ -50,10 +51,8 @@ pub use info::{Summary, Survey};
 pub use marks::Change;
 pub use merge::{Answer, Merge};
 pub use pipeline::Table;
-#[doc(hidden)]
 pub use prefixes::Prefixes;
 pub use request::{Limits, Request};
-#[doc(hidden)]
 pub use round::Round;
 pub use scan::Scan;
 pub use schema::{KeyType, Schema};

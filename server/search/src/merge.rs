@@ -55,7 +55,6 @@ impl Merge {
     }
 
     /// A merge that waits for the hits of its first [round](Self::round).
-    #[doc(hidden)]
     pub fn in_rounds(request: Arc<Request>) -> Self {
         let round = first_round(&request);
         Self::of(Selection::new(request, round, true))
@@ -73,19 +72,16 @@ impl Merge {
     }
 
     /// What it asks of the shards.
-    #[doc(hidden)]
     pub fn round(&self) -> &Round {
         &self.selection.round
     }
 
     /// Takes the round's result from a node that has all slots.
-    #[doc(hidden)]
     pub fn receive(&mut self, hits: Hits) {
         self.hits = hits;
     }
 
     /// Takes it as [`Hits::encode`] of each shard.
-    #[doc(hidden)]
     pub fn receive_shares(&mut self, shares: Vec<Vec<u8>>) {
         self.shards = shares.into_iter().map(|bytes| (bytes, 0)).collect();
     }
@@ -102,7 +98,6 @@ impl Merge {
     }
 
     /// The same, but returns `None` when it needs another [round](Self::round).
-    #[doc(hidden)]
     pub fn advance(&mut self, timer: &Timer<'_>) -> Result<Option<Answer>, Halt> {
         self.read_shares(timer)?;
         let request = Arc::clone(&self.selection.request);

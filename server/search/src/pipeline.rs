@@ -214,7 +214,7 @@ impl Reducer {
 
 impl Table {
     /// About the memory of its rows.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 

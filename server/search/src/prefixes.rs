@@ -3,7 +3,6 @@
 use crate::schema::Schema;
 
 /// The prefixes of several schemas, sorted by database and text.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Prefixes(Vec<Prefix>);
 

@@ -21,7 +21,6 @@ pub(crate) const USED_MAX: usize = 1024;
 /// The version of a round's encoding, and of the hits that answer it.
 const FORMAT: u8 = 1;
 
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Round {
     /// Ungrouped rows with their fields, and no further round. Clusters before version 7 have no other.
@@ -38,7 +37,7 @@ pub enum Round {
 
 impl Round {
     /// `None` if it reads the whole index.
-    pub fn keys(&self) -> Option<&[Vec<u8>]> {
+    pub(crate) fn keys(&self) -> Option<&[Vec<u8>]> {
         match self {
             Self::Whole | Self::Rank | Self::Load => None,
             Self::Fetch(keys) | Self::Use(keys) => Some(keys),

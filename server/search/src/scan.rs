@@ -120,7 +120,6 @@ impl Scan {
     }
 
     /// With `slots`, no slot of the store may open while the scan lasts. Without, none may close either.
-    #[doc(hidden)]
     pub fn of_round(index: Arc<Index>, request: Arc<Request>, round: Round, slots: Option<SlotSet>) -> Self {
         let has_words = round.keys().is_none() && request.query.leaves.iter().any(|leaf| leaf.is_text);
         let mut wanted = Vec::new();
@@ -148,23 +147,21 @@ impl Scan {
     }
 
     /// What it answers.
-    pub fn request(&self) -> &Arc<Request> {
+    pub(crate) fn request(&self) -> &Arc<Request> {
         &self.selection.request
     }
 
-    #[doc(hidden)]
+    /// Whether the index has slots left to read.
     pub fn is_building(&self) -> bool {
         self.index.build().is_some()
     }
 
     /// The slots that its result covers.
-    #[doc(hidden)]
     pub fn slots(&self) -> Option<&SlotSet> {
         self.slots.as_ref()
     }
 
     /// The keys that count as used, given its result.
-    #[doc(hidden)]
     pub fn used<'a>(&'a self, hits: &'a Hits) -> impl Iterator<Item = &'a [u8]> {
         let Selection { round, omits_fields, .. } = &self.selection;
         let unconfirmed = (*round == Round::Whole && !omits_fields).then(|| hits.keys());

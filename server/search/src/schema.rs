@@ -168,18 +168,16 @@ impl Schema {
     }
 
     /// What followed `FT.CREATE`.
-    pub fn arguments(&self) -> OwnedArgs {
+    pub(crate) fn arguments(&self) -> OwnedArgs {
         decode(VERSION, &self.encoded).unwrap_or_default()
     }
 
     /// Whether it has `SKIPINITIALSCAN`. Every node still derives the index from all its keys.
-    #[doc(hidden)]
     pub fn skips_initial_scan(&self) -> bool {
         !self.skip_options.is_empty()
     }
 
     /// [`Self::arguments`] without `SKIPINITIALSCAN`.
-    #[doc(hidden)]
     pub fn client_arguments(&self) -> OwnedArgs {
         let arguments = self.arguments();
         let numbered = arguments.as_args().iter().enumerate();
@@ -238,7 +236,7 @@ impl Schema {
 
     /// Whether the key has one of the prefixes.
     #[inline]
-    pub fn covers(&self, key: &[u8]) -> bool {
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
 

@@ -116,7 +116,6 @@ pub(crate) fn first_round(request: &Request) -> Round {
 
 impl Request {
     /// Whether it returns all hits that it keeps, so that a shard can fetch their fields unasked.
-    #[doc(hidden)]
     pub fn is_first_page(&self) -> bool {
         matches!(&self.output, Output::Page(page) if page.offset == 0 && page.count >= self.keep)
     }

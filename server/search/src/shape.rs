@@ -10,7 +10,6 @@ use crate::request::{Output, Request};
 
 impl Request {
     /// A hash of the index, the kinds of clauses and steps, their fields, and `sender`. The values and the number of words do not count.
-    #[doc(hidden)]
     pub fn shape(&self, sender: impl Hash) -> u64 {
         let mut features = clauses(&self.query.root);
         for leaf in &self.query.leaves {

@@ -21,7 +21,7 @@ impl Sweep {
         Self { schema, slot: 0, cursor: 0 }
     }
 
-    #[doc(hidden)]
+    /// The schema whose keys it visits.
     pub fn schema(&self) -> &Schema {
         &self.schema
     }

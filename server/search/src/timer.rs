@@ -59,7 +59,6 @@ impl<'a> Timer<'a> {
     }
 
     /// Replaces [`Limits::can_allocate`](crate::Limits::can_allocate). `reserve` gets the request's whole need.
-    #[doc(hidden)]
     #[must_use]
     pub fn reserving(self, reserve: &'a dyn Fn(usize) -> bool) -> Self {
         Self { reserve: Some(reserve), ..self }

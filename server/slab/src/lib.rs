@@ -7,7 +7,6 @@
 //! blocks, which saves most of the locking.
 //!
 //! A block above [`BLOCK_MAX`] gets whole pages instead, so freeing it leaves no hole.
-#![doc(hidden)]
 
 mod class;
 mod pages;

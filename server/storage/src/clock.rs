@@ -9,7 +9,6 @@ const VERSION: &str = "1";
 
 /// The clocks of a node at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClockReading {
     /// The data clock, on which keys expire.
     pub data: Timestamp,

@@ -51,7 +51,6 @@ impl TempFile {
     }
 
     /// The directory that it is in.
-    #[doc(hidden)]
     pub fn directory(&self) -> &Path {
         parent(self.file.path())
     }

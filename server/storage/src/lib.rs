@@ -27,10 +27,8 @@ pub use lock::SnapshotLock;
 pub use log::{AppendLog, Durability, Event, Fsync, Rewrite, Status, Ticket};
 pub use owner::Owner;
 pub use quota::{charge_append, set_quota};
-#[doc(hidden)]
 pub use snapshot::{Batch, Spool};
 pub use snapshot::{Block, HISTORY_FIELD, Origin, SnapshotReader, SnapshotWriter};
-#[doc(hidden)]
 pub use workers::Workers;
 
 /// Where stored data stands in the history of its shard.

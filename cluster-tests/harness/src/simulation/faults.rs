@@ -9,7 +9,6 @@ use crate::Server;
 
 /// What stops for a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stall {
     /// One of the next threads to run, with any lock that it holds.
     Thread,

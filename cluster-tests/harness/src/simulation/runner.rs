@@ -26,7 +26,6 @@ static CORES: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
 
 /// How a simulation has ended.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Outcome {
     /// Whether the test has run and passed.
     pub has_passed: bool,

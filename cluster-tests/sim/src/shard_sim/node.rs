@@ -323,7 +323,7 @@ impl Process {
         let timings = if self.manner.naive == Some(Naive::NoFormerTimeout) { current } else { longest };
         let settings = Settings { timings, min_insync, rules };
         let (shard, copy) = (view.shard.clone(), self.disk.as_ref().and_then(Disk::copy));
-        let member = Member::from_disk(now, view.grant(place), settings, shard, copy, &mut self.outputs);
+        let member = Member::new(now, view.grant(place), settings, shard, copy, &mut self.outputs);
         self.member.insert(member).set_timings(current);
         self.perform(world_ms, now, &[], done);
         if let Some(disk) = &self.disk {

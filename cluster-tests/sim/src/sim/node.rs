@@ -175,7 +175,7 @@ impl Node {
             let mut group = [0; 16];
             group[..8].copy_from_slice(&random.bits().to_be_bytes());
             self.group = GroupId(group);
-            self.disk.write(PersistBatch::found_at(self.group, self.joiner(), self.founds_at));
+            self.disk.write(PersistBatch::found(self.group, self.joiner(), self.founds_at));
             self.disk.sync();
         }
         let restored = self.disk.image().read().map_err(|error| format!("node {}: {error}", self.place))?;

@@ -131,9 +131,10 @@ fn a_link_needs_the_member_key_and_cluster_version_4() {
     let nodes = two_shards(&["--cluster-max-version", "3"]);
     assert!(run(&mut nodes[0].connect_proxy(), "GET a").contains("needs cluster version 4"));
 
-    let id = |node: &Server| node.id().parse::<NodeId>().unwrap().0.to_vec();
-    let (mut hello, mut bytes) = (Hello::default(), b"NUTHATCH PROXY1\r\n"[..].into());
-    (hello.from, hello.to, hello.credentials) = (id(&nodes[1]), id(&nodes[0]), Some(Default::default()));
+    let id = |node: &Server| node.id().parse::<NodeId>().unwrap().0.to_vec().into();
+    let credentials = Some(Default::default());
+    let hello = Hello { from: id(&nodes[1]), to: id(&nodes[0]), credentials, ..Hello::default() };
+    let mut bytes = b"NUTHATCH PROXY1\r\n"[..].into();
     nuthatch_proto::framing::encode(hello, &mut bytes);
     let mut link = Connection::connect(
         (nodes[0].address().ip(), nodes[0].port + 10_000).into(),

@@ -62,7 +62,7 @@ pub enum Annotation<'a> {
 
 /// Whether a complete value is an annotation.
 #[inline]
-pub fn is_annotation(value: &[u8]) -> bool {
+pub(crate) fn is_annotation(value: &[u8]) -> bool {
     let [b'>', rest @ ..] = value else { return false };
     rest.splitn(2, |&byte| byte == b'\n').nth(1).is_some_and(|words| words.starts_with(b"$5\r\nPROXY\r\n"))
 }

@@ -59,7 +59,7 @@ impl Floor {
     const LEN: usize = 44;
 
     /// Takes over a later report of the same primary.
-    pub fn raise(&mut self, other: Option<Self>) {
+    pub(crate) fn raise(&mut self, other: Option<Self>) {
         if let Some(other) = other.filter(|other| other.primary == self.primary) {
             self.offset = self.offset.max(other.offset);
         }
@@ -98,10 +98,10 @@ pub struct Stamp {
 
 impl Stamp {
     /// The encoded length.
-    pub const LEN: usize = 20 + Floor::LEN;
+    pub(crate) const LEN: usize = 20 + Floor::LEN;
 
     /// Whether `insync` requests to the shard get one. A primary that does not log for replicas must refuse it.
-    pub fn applies_to(topology: &Topology, shard: &Shard) -> bool {
+    pub(crate) fn applies_to(topology: &Topology, shard: &Shard) -> bool {
         topology.version() >= ClusterVersion::V5 && !shard.replicas.is_empty()
     }
 

@@ -10,7 +10,6 @@ use nuthatch_proto::slot::Slot;
 
 /// What is known of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Status {
     /// It has not run: it was not sent yet, or was refused.
     Pending,
@@ -26,7 +25,6 @@ pub enum Status {
 
 /// A request to one slot.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Attempt {
     /// The slot.
     pub slot: Slot,

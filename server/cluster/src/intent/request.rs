@@ -8,12 +8,11 @@ use crate::ring::USUAL_WEIGHT;
 use crate::topology::{ClusterVersion, Layout, Property, Shard, Topology, TopologyChange, property};
 
 /// The setting that lets a repeated command name nodes which have left: `id,host:port,hostname` for each, newest first.
-pub const RECENT_REMOVALS: &str = "recent-removals";
+pub(crate) const RECENT_REMOVALS: &str = "recent-removals";
 const RECENT_REMOVALS_BYTES: usize = 4096;
 
 /// What an operator asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Request {
     /// Makes a member safe to stop. A primary that no replica can replace drains its shard.
     Drain(NodeId),

@@ -158,7 +158,8 @@ mod tests {
 
     /// The founder of a group of one: it leads, and has its snapshot and the first entry of its term.
     fn founder() -> Machine {
-        let batch = PersistBatch::found(GROUP, joiner(1, Vec::new()));
+        let batch =
+            PersistBatch::found(GROUP, joiner(1, Vec::new()), crate::topology::ClusterVersion::LATEST);
         let value = |key| batch.values.iter().find(|(k, _)| *k == key)?.1.clone();
         let restored = Restored::read(value, []).expect("just made").expect("not blank");
         let mut machine = Machine::new(restored, MetadataConfig::default()).expect("whole");

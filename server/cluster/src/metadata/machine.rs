@@ -435,7 +435,6 @@ impl Machine {
     }
 
     /// The last leader that this node followed, if it was silent for an election timeout and has not been heard since.
-    #[doc(hidden)]
     pub fn silent_leader(&self) -> Option<RaftId> {
         self.silent_leader
     }
@@ -558,7 +557,7 @@ impl Machine {
         let witnesses = topology.nodes().filter(|node| node.witness).map(|node| node.raft_id).collect();
         let group = Group { leader: self.id, voters, learners, nodes, alive, caught_up, informed, witnesses };
         let zones = crate::placement::voter_domains(topology);
-        let Some(step) = membership::next_step_preferring(&group, &zones, preferred) else {
+        let Some(step) = membership::next_step(&group, &zones, preferred) else {
             let is_settled =
                 group.learners.is_empty() && group.informed == group.voters && group.alive == group.nodes;
             self.planned = is_settled.then_some((self.applied, self.now));

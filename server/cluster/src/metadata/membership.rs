@@ -69,18 +69,9 @@ pub fn voters_for(nodes: usize) -> usize {
     }
 }
 
-/// The next step, if the group is not as it should be and something can be done about it now.
-pub fn next_step(group: &Group) -> Option<Step> {
-    next_step_in_zones(group, &BTreeMap::new())
-}
-
-/// Like [`next_step`], given each node's availability zone. Nodes without one count as one zone.
-pub fn next_step_in_zones(group: &Group, zones: &BTreeMap<RaftId, &str>) -> Option<Step> {
-    next_step_preferring(group, zones, None)
-}
-
-/// Like [`next_step_in_zones`], with a node that takes the vote from an otherwise equal one.
-pub(super) fn next_step_preferring(
+/// The next step, if the group is not as it should be and something can be done about it now. Nodes without a zone count as one
+/// zone, and `preferred` takes the vote from an otherwise equal node.
+pub(super) fn next_step(
     group: &Group,
     zones: &BTreeMap<RaftId, &str>,
     preferred: Option<RaftId>,
@@ -231,7 +222,7 @@ mod tests {
     /// Takes all steps there are and returns them.
     fn settle(group: &mut Group) -> Vec<Step> {
         let mut steps = Vec::new();
-        while let Some(step) = next_step(group) {
+        while let Some(step) = next_step(group, &BTreeMap::new(), None) {
             perform(group, step);
             steps.push(step);
             assert!(steps.len() < 100, "the planner goes round in circles: {steps:?}");
@@ -307,7 +298,7 @@ mod tests {
         );
         let mut group = healthy([1], [2]);
         group.alive = ids([1]);
-        assert_eq!(next_step(&group), None, "nobody is there to take over");
+        assert_eq!(next_step(&group, &BTreeMap::new(), None), None, "nobody is there to take over");
     }
 
     #[test]
@@ -317,9 +308,17 @@ mod tests {
         group.alive.remove(&RaftId(6));
         perform(&mut group, Step::Demote(RaftId(5)));
         group.informed = ids([1, 2, 4]);
-        assert_eq!(next_step(&group), None, "3 does not know yet that 5 does not vote");
+        assert_eq!(
+            next_step(&group, &BTreeMap::new(), None),
+            None,
+            "3 does not know yet that 5 does not vote"
+        );
         group.alive.remove(&RaftId(3));
-        assert_eq!(next_step(&group), Some(Step::Remove(RaftId(5))), "who is gone is not waited for");
+        assert_eq!(
+            next_step(&group, &BTreeMap::new(), None),
+            Some(Step::Remove(RaftId(5))),
+            "who is gone is not waited for"
+        );
         group.alive.insert(RaftId(3));
         group.informed.insert(RaftId(3));
         assert_eq!(settle(&mut group)[..2], [Step::Remove(RaftId(5)), Step::Demote(RaftId(4))]);
@@ -329,9 +328,9 @@ mod tests {
     fn a_dead_voter_is_replaced_only_by_a_live_node() {
         let mut group = healthy([1, 2, 3], 1..=3);
         group.alive = ids([1, 2]);
-        assert_eq!(next_step(&group), None, "nobody is there to do it");
+        assert_eq!(next_step(&group, &BTreeMap::new(), None), None, "nobody is there to do it");
         group.nodes = ids(1..=4);
-        assert_eq!(next_step(&group), None, "4 is dead as well");
+        assert_eq!(next_step(&group, &BTreeMap::new(), None), None, "4 is dead as well");
         group.alive = ids([1, 2, 4]);
         group.caught_up = ids([4]);
         group.informed = group.alive.clone();
@@ -344,9 +343,9 @@ mod tests {
         let mut group = healthy([1], 1..=4);
         perform(&mut group, Step::AddLearner(RaftId(2)));
         group.caught_up.remove(&RaftId(2));
-        assert_eq!(next_step(&group), None);
+        assert_eq!(next_step(&group, &BTreeMap::new(), None), None);
         group.alive.remove(&RaftId(2));
-        assert_eq!(next_step(&group), Some(Step::AddLearner(RaftId(3))));
+        assert_eq!(next_step(&group, &BTreeMap::new(), None), Some(Step::AddLearner(RaftId(3))));
         settle(&mut group);
         assert_eq!((group.voters.len(), group.learners.len()), (3, 0));
     }
@@ -374,9 +373,9 @@ mod tests {
             let mut group = healthy([1], 1..=zones.len() as u64);
             settle(&mut group);
             for _ in 0..40 {
-                next_step_in_zones(&group, &zones).inspect(|step| perform(&mut group, *step));
+                next_step(&group, &zones, None).inspect(|step| perform(&mut group, *step));
             }
-            prop_assert_eq!(next_step_in_zones(&group, &zones), None);
+            prop_assert_eq!(next_step(&group, &zones, None), None);
             prop_assert_eq!(group.voters.len(), voters_for(zones.len()));
             let voters_near = |node| group.voters.iter().filter(|voter| zones[voter] == zones[node]).count();
             for watcher in group.nodes.difference(&group.voters) {
@@ -388,7 +387,7 @@ mod tests {
         fn every_step_is_safe_and_the_steps_end(mut group in groups()) {
             // Whatever the past left behind: forgotten leaders, dead voters, strange learners.
             for _ in 0..100 {
-                let Some(step) = next_step(&group) else { return Ok(()) };
+                let Some(step) = next_step(&group, &BTreeMap::new(), None) else { return Ok(()) };
                 let before = group.clone();
                 perform(&mut group, step);
                 prop_assert!(group.voters.symmetric_difference(&before.voters).count() <= 1);

@@ -64,12 +64,7 @@ pub struct PersistBatch {
 impl PersistBatch {
     /// Makes a blank disk that of a group of one. Nothing is special about a founder afterwards: its log begins with a
     /// snapshot that holds the group's members, as that of each later member does.
-    pub fn found(group: GroupId, founder: Joiner) -> Self {
-        Self::found_at(group, founder, ClusterVersion::LATEST)
-    }
-
-    /// Like [`Self::found`], at a chosen cluster version.
-    pub fn found_at(group: GroupId, founder: Joiner, version: ClusterVersion) -> Self {
+    pub fn found(group: GroupId, founder: Joiner, version: ClusterVersion) -> Self {
         let topology = Topology::singleton(group, LogIndex(wire::FIRST_INDEX), founder);
         Self::bootstrap(&topology.at_version(version), RaftId(wire::FIRST_INDEX))
     }
@@ -306,7 +301,7 @@ mod tests {
     impl Records {
         fn founded() -> Self {
             let mut records = Self::default();
-            let batch = PersistBatch::found(GroupId([9; 16]), joiner(1, Vec::new()));
+            let batch = PersistBatch::found(GroupId([9; 16]), joiner(1, Vec::new()), ClusterVersion::LATEST);
             records.values.extend(batch.values.into_iter().filter_map(|(key, value)| Some((key, value?))));
             records
         }

@@ -47,7 +47,7 @@ pub enum Unfit {
 }
 
 /// For sending.
-pub fn message_to_wire(group: GroupId, message: Message) -> Result<RaftMessage, Unfit> {
+pub(crate) fn message_to_wire(group: GroupId, message: Message) -> Result<RaftMessage, Unfit> {
     let kind = kind_to_wire(message.get_msg_type())?;
     if message.deprecated_priority != 0 {
         return Err(Unfit::Field);
@@ -74,7 +74,7 @@ pub fn message_to_wire(group: GroupId, message: Message) -> Result<RaftMessage, 
 }
 
 /// What was received.
-pub fn message_from_wire(wire: RaftMessage) -> Result<(GroupId, Message), Unfit> {
+pub(crate) fn message_from_wire(wire: RaftMessage) -> Result<(GroupId, Message), Unfit> {
     let group = wire.group_id[..].try_into().map_err(|_| Unfit::Group)?;
     let kind = Kind::try_from(wire.kind).map_err(|_| Unfit::Kind)?;
     let entries: Result<Vec<_>, _> = wire.entries.into_iter().map(entry_from_wire).collect();

@@ -174,7 +174,6 @@ impl Source {
     }
 
     /// The last step has read so many bytes of keys. It counted as one piece, and may have been many.
-    #[doc(hidden)]
     pub fn note_read(&mut self, bytes: u64) {
         self.displaced = self.displaced.saturating_sub(bytes.saturating_sub(PIECE));
     }

@@ -18,11 +18,11 @@ use nuthatch_proto::ids::ReplicationOffset;
 use super::timing::Time;
 
 /// For how long a primary whose lease is over hopes for a new promise before it answers that it is cut off.
-pub const PATIENCE_MS: u64 = 500;
+pub(crate) const PATIENCE_MS: u64 = 500;
 
 /// How many bytes of the log the members may lack when an `async` write is answered: on a slow network a part of what such writes may
 /// be old when a failover loses them.
-pub const OWED_MAX: u64 = 16 * 1024 * 1024;
+pub(crate) const OWED_MAX: u64 = 16 * 1024 * 1024;
 
 /// An offset that nobody has looked up: no log is as long.
 pub const UNKNOWN: ReplicationOffset = ReplicationOffset(u64::MAX);

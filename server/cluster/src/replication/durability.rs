@@ -1,7 +1,7 @@
 //! What a write's reply promises: the cluster's settings for it, which every node reads from the topology.
 //!
 //! A setting that the metadata group was never told is what the node was started with, and unless that is the default the node
-//! tells it ([`Policy::unagreed`]): so a failover never changes what replies promise.
+//! tells it ([`TopologyChange::share_policy`]): so a failover never changes what replies promise.
 
 use crate::topology::{Topology, TopologyChange};
 
@@ -9,7 +9,7 @@ use crate::topology::{Topology, TopologyChange};
 pub const DURABILITY: &str = "cluster-durability";
 
 /// The setting of [`Policy::min_insync`].
-pub const MIN_INSYNC: &str = "cluster-min-insync";
+pub(crate) const MIN_INSYNC: &str = "cluster-min-insync";
 
 /// When a write is answered.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

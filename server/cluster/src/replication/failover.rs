@@ -135,7 +135,6 @@ impl Failover {
 
     /// The primary was the previous leader, and its silence caused the election. So it gets no more time to be heard, and a
     /// recent suspicion from before the election counts. Fences wait for promises as always.
-    #[doc(hidden)]
     pub fn note_silent_primary(&mut self, suspicion: Option<(Time, Suspect)>) {
         self.heard = Time(0);
         if let Some((at, suspect)) = suspicion {

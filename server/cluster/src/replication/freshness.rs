@@ -17,7 +17,6 @@ const PENDING_MAX: usize = 64;
 
 /// What a replica must apply to have all writes that were acknowledged before some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Watermark {
     /// That time, on the replica's clock.
     pub time: Time,
@@ -47,7 +46,6 @@ impl Watermarks {
 
 /// Why a copy lacks a token's writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Missing {
     /// They may still arrive.
     Behind,

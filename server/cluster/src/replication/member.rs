@@ -5,8 +5,8 @@
 //! deposed follows with the log that it has, and a replica that is promoted waits until its own promise to the one
 //! before it is over.
 //!
-//! Only the data and its [`Label`] can outlast the process. A new process is a new incarnation: it starts with [`Member::new`]
-//! or [`Member::from_disk`], after it has registered and learned the shard's epoch (R8).
+//! Only the data and its [`Label`] can outlast the process. A new process is a new incarnation: it starts with [`Member::new`],
+//! after it has registered and learned the shard's epoch (R8).
 //!
 //! Invariants: the epoch of the view rises, the fence is not below it, the commit offset does not fall while a history
 //! lasts. Inputs that do not fit the role are late and change nothing.
@@ -331,12 +331,8 @@ pub struct Member {
 
 impl Member {
     /// The member that a registered process begins as, with the first view that knows of its registration.
-    pub fn new(now: Time, me: Grant, settings: Settings, shard: Shard, out: &mut Vec<Output>) -> Self {
-        Self::from_disk(now, me, settings, shard, None, out)
-    }
-
-    /// The same for a process that may have loaded a copy. One that is not of the shard is treated as none.
-    pub fn from_disk(
+    /// A loaded copy that is not of the shard is treated as none.
+    pub fn new(
         now: Time,
         me: Grant,
         settings: Settings,
@@ -422,7 +418,6 @@ impl Member {
 
     /// Tells a replica, just before a tick, that the primary has neither answered nor refused that handshake.
     /// A new attempt would discard the connection, so one that is slower than the backoff would never complete.
-    #[doc(hidden)]
     pub fn await_handshake(&mut self, now: Time, session: Session) {
         if let Part::Replica(part) = &mut self.part
             && session == self.own.session
@@ -436,7 +431,7 @@ impl Member {
         self.own.timings()
     }
 
-    /// Changes its timers. Open promises keep their length, including the one that [`Self::from_disk`] assumes.
+    /// Changes its timers. Open promises keep their length, including the one that [`Self::new`] assumes.
     pub fn set_timings(&mut self, timings: Timings) {
         self.own.settings.timings = timings;
     }
@@ -600,7 +595,8 @@ impl Member {
     }
 
     /// The epoch below which it follows nobody.
-    pub fn fence(&self) -> Epoch {
+    #[cfg(test)]
+    pub(crate) fn fence(&self) -> Epoch {
         self.own.fence
     }
 
@@ -620,7 +616,6 @@ impl Member {
 
     /// Whether that view completes this primary's planned failover, so that the new in-sync set has its whole log.
     /// Every reply of the ending epoch may then be sent.
-    #[doc(hidden)]
     pub fn hands_over_in(&self, next: &Shard) -> bool {
         matches!(&self.part, Part::Primary(part) if part.hands_over_in(&self.own, next))
     }
@@ -646,14 +641,6 @@ impl Member {
         match &self.part {
             Part::Primary(part) => part.header(&self.own, now, to, session, start, end),
             Part::Replica(_) => None,
-        }
-    }
-
-    /// How many replicas hold a primary's log up to there, for WAIT.
-    pub fn replicas_at(&self, offset: ReplicationOffset) -> usize {
-        match &self.part {
-            Part::Primary(part) => part.replicas_at(offset),
-            Part::Replica(_) => 0,
         }
     }
 

@@ -19,7 +19,7 @@
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
 
 /// How many epochs a log remembers. A copy that is behind by more of them starts anew.
-pub const EPOCHS_MAX: usize = 64;
+pub(crate) const EPOCHS_MAX: usize = 64;
 
 /// The data's life since it was empty, named by the metadata log's index that began it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -136,7 +136,7 @@ impl Log {
     }
 
     /// Takes over the epochs of the primary's log, of which this one is known to be a prefix.
-    pub fn follow(&mut self, primary: &Self) {
+    pub(crate) fn follow(&mut self, primary: &Self) {
         *self = Self { end: self.end, ..primary.clone() };
     }
 

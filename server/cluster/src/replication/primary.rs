@@ -161,10 +161,6 @@ impl Primary {
         self.advance(own, now, out);
     }
 
-    pub(super) fn replicas_at(&self, offset: ReplicationOffset) -> usize {
-        self.peers.iter().filter(|peer| peer.acked.is_some_and(|acked| acked >= offset)).count()
-    }
-
     pub(super) fn tick(&mut self, own: &mut Own, now: Time, out: &mut Vec<Output>) {
         let due = self.pinged.is_none_or(|pinged| now.since(pinged) >= own.timings().ping_ms);
         self.marks.set(now, own.log.end());

@@ -55,12 +55,7 @@ impl ShardClock {
         self.lowered = None;
     }
 
-    /// This node is the primary: its time comes a little nearer to its wall clock, if it is time for that.
-    pub fn pull(&mut self, now: Time) {
-        self.pull_towards(now, 0);
-    }
-
-    /// The same for a time that should be ahead by `target_ms`.
+    /// This node is the primary: its time comes a little nearer to `target_ms` ahead of its wall clock, if it is time for that.
     pub fn pull_towards(&mut self, now: Time, target_ms: i64) {
         self.lowered.get_or_insert_default();
         if now.since(self.pulled) >= PULL_EVERY_MS {
@@ -91,7 +86,7 @@ mod tests {
             assert_eq!(last, theirs);
             // A primary that looks every 10 ms: its time never stands still for longer than that, nor leaps.
             for later in (10..20_000).step_by(10) {
-                clock.pull(Time(later));
+                clock.pull_towards(Time(later), 0);
                 let now = shown(&clock, later);
                 assert!((last + 9..=last + 11).contains(&now), "{last} then {now}");
                 last = now;

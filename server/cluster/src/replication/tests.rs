@@ -74,7 +74,7 @@ impl Group {
         for number in 1..=3 {
             let mut out = Vec::new();
             let settings = Settings::default();
-            let member = Member::new(Time(0), grant(number), settings, group.shard.clone(), &mut out);
+            let member = Member::new(Time(0), grant(number), settings, group.shard.clone(), None, &mut out);
             group.members.insert(number, member);
             group.perform(number, out);
         }
@@ -395,9 +395,10 @@ fn a_fence_is_for_one_life_and_for_whoever_holds_something() {
     assert_eq!(group.fence(2, 1), None, "the epoch that is");
     let mut blank = Group::new();
     blank.cut.insert(1);
-    blank
-        .members
-        .insert(2, Member::new(Time(0), grant(2), Settings::default(), blank.shard.clone(), &mut Vec::new()));
+    blank.members.insert(
+        2,
+        Member::new(Time(0), grant(2), Settings::default(), blank.shard.clone(), None, &mut Vec::new()),
+    );
     assert_eq!(blank.fence(2, 2), None, "it holds nothing");
 }
 

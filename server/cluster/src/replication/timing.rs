@@ -101,7 +101,7 @@ impl Default for Timings {
 
 impl Timings {
     /// The timers for a lease of that length. Those that detect silence scale with it; pings and retries keep their pace.
-    pub fn with_lease(lease_ms: u64) -> Self {
+    pub(crate) fn with_lease(lease_ms: u64) -> Self {
         let base = Self::default();
         let scaled = |ms: u64| ms.saturating_mul(lease_ms) / base.lease_ms;
         Self {
@@ -137,17 +137,17 @@ pub struct Promise {
 
 impl Promise {
     /// Whether a fence has to wait, and for how many milliseconds.
-    pub fn ends_in(&self, now: Time) -> Option<u64> {
+    pub(crate) fn ends_in(&self, now: Time) -> Option<u64> {
         (now < self.until).then(|| self.until.since(now))
     }
 
     /// When it ends.
-    pub fn until(&self) -> Time {
+    pub(crate) fn until(&self) -> Time {
         self.until
     }
 
     /// Promises the primary of an epoch, in answer to what it sent at `sent`.
-    pub fn give(&mut self, now: Time, epoch: Epoch, sent: Time, timings: &Timings) {
+    pub(crate) fn give(&mut self, now: Time, epoch: Epoch, sent: Time, timings: &Timings) {
         if (self.epoch, self.sent) <= (epoch, sent) {
             (self.epoch, self.sent) = (epoch, sent);
         }
@@ -156,7 +156,7 @@ impl Promise {
 
     /// The primary of that epoch gives the promise back: it serves no more until it is promised something anew. A word
     /// that was overtaken by a later one of the same primary says nothing.
-    pub fn release(&mut self, now: Time, epoch: Epoch, sent: Time) {
+    pub(crate) fn release(&mut self, now: Time, epoch: Epoch, sent: Time) {
         if self.epoch == epoch && self.sent <= sent {
             self.sent = sent;
             self.until = now;

@@ -21,7 +21,6 @@ const ANCESTRY_VERSION: u32 = 2;
 
 /// What a shard holds of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
-#[non_exhaustive]
 pub enum State {
     /// None of the pair's data. Later records of the slot remove leftovers or stage a migration, and are never sent.
     Absent = 0,
@@ -151,11 +150,6 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether no slot has ever had a checkpoint.
-    pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
-    }
-
     /// A slot's checkpoint.
     pub fn get(&self, slot: Slot) -> Checkpoint {
         self.slots.get(slot.index()).copied().unwrap_or_default()

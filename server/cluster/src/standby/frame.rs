@@ -79,7 +79,6 @@ impl Map {
 
 /// A frame's piece of payload is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BadPiece {
     /// It exceeds [`PIECE_MAX`], the caller's limit, or the free memory.
     #[error("a standby message is too large")]

@@ -22,7 +22,6 @@ const VERSION: &str = "1";
 
 /// A cluster's role.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// It has no peer.
     #[default]
@@ -57,7 +56,6 @@ impl Role {
 
 /// What one cluster has agreed about itself and its peer. Times are Unix milliseconds.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pair {
     /// This cluster's role.
     pub role: Role,
@@ -81,7 +79,6 @@ pub struct Pair {
 
 /// The next step of a switchover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Commit this at the cluster that was active.
     Old(Pair),

@@ -45,7 +45,6 @@ struct Link {
 
 /// What a batch changes. Empty `reset`, apply the records of `slots`, and log both with `note`, all atomically.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Update {
     /// The slots to empty.
     pub reset: Vec<Slot>,

@@ -8,7 +8,7 @@ pub use super::messages::Slots;
 
 impl Slots {
     /// The slots in ascending order.
-    pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
         let add = |at: u16, len: u32| len.saturating_add(at.into()).min(SLOT_COUNT.into()) as u16;
         let runs = self.lengths.chunks_exact(2).scan(0, move |end, pair| {
             let start = add(*end, pair[0]);
@@ -16,11 +16,6 @@ impl Slots {
             Some(start..*end)
         });
         runs.flatten().filter_map(Slot::new)
-    }
-
-    /// Whether it has no slot.
-    pub fn is_empty(&self) -> bool {
-        self.iter().next().is_none()
     }
 }
 

@@ -15,7 +15,6 @@ pub const DATABASES: &str = "cluster-databases";
 
 /// How a cluster holds its keys.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Layout {
     /// In any number of shards, as Redis Cluster does.
     #[default]

@@ -26,7 +26,6 @@ impl PortKind {
 
 /// The ports on which a member serves clients without cluster support.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ports {
     /// Its Sentinel port.
     pub sentinel: Option<NonZeroU16>,

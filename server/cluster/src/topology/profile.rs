@@ -47,7 +47,7 @@ pub struct Priorities(BTreeMap<NodeId, u32>);
 
 impl Priorities {
     /// A key that is greatest for the preferred member, and `None` for one that only an operator may promote.
-    pub fn rank(&self, node: NodeId) -> Option<Reverse<u32>> {
+    pub(crate) fn rank(&self, node: NodeId) -> Option<Reverse<u32>> {
         let priority = self.0.get(&node).copied().unwrap_or(Profile::DEFAULT_PRIORITY);
         (priority != 0).then_some(Reverse(priority))
     }

@@ -21,12 +21,12 @@ pub use self::apply::Proposal;
 /// How many outcomes are remembered for each node.
 pub const OUTCOMES_PER_NODE: usize = 64;
 /// For how many entries of the log an outcome is remembered.
-pub const OUTCOME_ENTRIES: u64 = 4096;
+pub(crate) const OUTCOME_ENTRIES: u64 = 4096;
 /// Numbers closer than this belong to the same life of a process: nobody counts so far, and two random first numbers are
 /// farther apart.
 const NUMBERS_PER_LIFE: u64 = 1 << 32;
 /// How many changes one proposal may hold.
-pub const MAX_CHANGES: usize = 1024;
+pub(crate) const MAX_CHANGES: usize = 1024;
 
 /// What tells a proposal from all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

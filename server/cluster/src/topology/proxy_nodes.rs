@@ -16,7 +16,6 @@ fn is_same_socket(one: &Address, other: &Address) -> bool {
     one.bus_port == other.bus_port && one.host == other.host
 }
 
-#[doc(hidden)]
 impl Topology {
     /// The proxy-only nodes, ascending by id.
     pub fn proxy_nodes(&self) -> impl ExactSizeIterator<Item = &Node> + Clone {

@@ -45,7 +45,6 @@ impl ScriptRecords {
 
 impl Topology {
     /// The scripts of the proxy ports.
-    #[doc(hidden)]
     pub fn scripts(&self) -> &Arc<ScriptRecords> {
         &self.scripts
     }

@@ -48,7 +48,7 @@ pub struct CopyReport {
 
 impl CopyReport {
     /// Whether it is a copy of the shard's present data, however old.
-    pub fn is_of(&self, shard: &Shard) -> bool {
+    pub(crate) fn is_of(&self, shard: &Shard) -> bool {
         (self.shard, self.history) == (shard.id, shard.history)
     }
 }

@@ -21,7 +21,6 @@ use crate::topology::{Layout, Node, Role, Shard, Topology};
 
 /// What the description depends on beside the topology and the [`LocalView`].
 #[derive(Debug, Default, Clone)]
-#[non_exhaustive]
 pub struct Context {
     /// `sentinel-master-name`.
     pub name: String,
@@ -43,7 +42,6 @@ pub struct Context {
 ///
 /// Clients take `LOADING` for a passing state, and redis-py for a connection error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NoPrimary {
     /// The node has not registered, or no slot has an owner.
     #[error("LOADING This node is starting, or its cluster has not formed yet; ask another Sentinel")]

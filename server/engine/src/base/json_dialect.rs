@@ -3,7 +3,6 @@
 
 /// A server's reading of the `JSON.*` commands.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum JsonDialect {
     /// The first Nuthatch with JSON. Later releases replicate only commands that mean the same in every dialect.
     #[default]

@@ -65,7 +65,6 @@ pub trait NoticeSink: Sync {
     fn notify(&self, db: usize, class: Classes, event: &'static str, key: &[u8]);
 
     /// Takes the fields that a hash event has changed, right after the event and under the same lock.
-    #[doc(hidden)]
     fn notify_fields(&self, _db: usize, _event: &'static str, _key: &[u8], _fields: &[Box<[u8]>]) {}
 }
 

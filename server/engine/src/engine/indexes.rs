@@ -57,13 +57,13 @@ fn find<'a>(list: &'a List, db: usize, name: &[u8]) -> Option<&'a Arc<Index>> {
     Some(&list[at].1)
 }
 
-#[doc(hidden)]
 impl Engine {
     /// From now on, only [`Self::change_definitions`] creates and drops indexes.
     pub fn ignore_stored_definitions(&self) {
         self.catalog.is_external.store(true, Relaxed);
     }
 
+    /// The indexes and aliases of all databases.
     pub fn definitions(&self) -> Definitions {
         self.catalog.definitions.lock().clone()
     }
@@ -141,6 +141,7 @@ impl Engine {
         self.catalog.skipped.lock()
     }
 
+    /// The definitions that loading has skipped since the last call.
     pub fn take_skipped_indexes(&self) -> SkippedIndexes {
         std::mem::take(&mut self.skipped_indexes())
     }
@@ -199,6 +200,7 @@ impl Engine {
             .any(|(db, index)| index.build().is_some_and(|growth| may_grow(*db, growth)))
     }
 
+    /// Whether a dropped index still holds memory.
     #[inline]
     pub fn has_dropped_index(&self) -> bool {
         self.catalog.dropped_count.load(Relaxed) > 0

@@ -246,7 +246,7 @@ mod tests {
 
         cx.now.0 += 100;
         engine.expire_due(&mut cx, 100);
-        assert_eq!((cx.stats.expired_keys, engine.watched_keys()), (2, 0));
+        assert_eq!((cx.stats.expired_keys, engine.report(crate::OnBusy::Wait).watched_keys()), (2, 0));
     }
 
     #[test]

@@ -21,7 +21,6 @@ pub struct Report<'e> {
 
 impl Engine {
     /// Begins a report.
-    #[doc(hidden)]
     pub fn report(&self, on_busy: OnBusy) -> Report<'_> {
         Report { engine: self, on_busy, conflict: Cell::new(None) }
     }

@@ -80,13 +80,11 @@ pub trait SnapshotSink: Send + Sync {
     }
 
     /// Whether the memory for a large value has to be freed first, which must not happen under a slot's lock.
-    #[doc(hidden)]
     fn lacks(&self, _bytes: usize) -> bool {
         false
     }
 
     /// Waits for that memory, and keeps it for `work`.
-    #[doc(hidden)]
     fn with_memory(&self, _bytes: usize, work: &mut dyn FnMut()) {
         work();
     }
@@ -102,23 +100,19 @@ pub trait SnapshotSink: Send + Sync {
     }
 
     /// How many bytes may wait for it, if that is less than usual.
-    #[doc(hidden)]
     fn backlog_max(&self) -> usize {
         usize::MAX
     }
 
     /// Whether more may be queued behind so many bytes. If not, the calling thread hands them to the sink, under a slot's lock.
-    #[doc(hidden)]
     fn may_queue(&self, queued: usize) -> bool {
         queued <= self.backlog_max().min(BACKLOG_MAX)
     }
 
     /// Tells a sink that calls [`Engine::drain_snapshot`] that more waits for that.
-    #[doc(hidden)]
     fn note_backlog(&self, _backlog: SnapshotBacklog) {}
 
     /// What takes large keys in parts. Without it, each is joined in memory and taken whole.
-    #[doc(hidden)]
     fn parts(&self) -> Option<&dyn PartSink> {
         None
     }
@@ -436,7 +430,11 @@ impl Engine {
     }
 
     /// The same, and calls `pace` after each slice, with no lock held. Its error ends the copying.
-    pub fn copy_slot_paced<E>(&self, slot: Slot, mut pace: impl FnMut() -> Result<(), E>) -> Result<(), E> {
+    pub(crate) fn copy_slot_paced<E>(
+        &self,
+        slot: Slot,
+        mut pace: impl FnMut() -> Result<(), E>,
+    ) -> Result<(), E> {
         let Some(snapshot) = self.snapshot.lock().clone() else { return Ok(()) };
         while let Some(db) = snapshot.next_database(slot) {
             if self.copy_slice(&snapshot, Place { db, slot }) {
@@ -451,7 +449,6 @@ impl Engine {
 
     /// Appends about so many bytes of a slot's unsaved keys to `keys`, by database. They bypass the sink, so several threads can
     /// copy different slots without meeting.
-    #[doc(hidden)]
     pub fn copy_small_keys(
         &self,
         slot: Slot,
@@ -475,7 +472,6 @@ impl Engine {
     }
 
     /// Hands the sink a slot's next slice, whatever it holds.
-    #[doc(hidden)]
     pub fn copy_slice_to_sink(&self, db: usize, slot: Slot) {
         if let Some(snapshot) = self.running_snapshot() {
             self.copy_slice(&snapshot, Place { db, slot });
@@ -484,13 +480,11 @@ impl Engine {
 
     /// Saves a slice of the keys that only the snapshot still has, and hands its backlog to the sink. It locks no slot, and must
     /// not overlap [`Self::end_snapshot`]. Returns whether more may be left.
-    #[doc(hidden)]
     pub fn drain_snapshot(&self) -> bool {
         self.running_snapshot().is_some_and(|snapshot| snapshot.drain(self.hash()))
     }
 
     /// `None` unless a snapshot is being taken.
-    #[doc(hidden)]
     pub fn snapshot_backlog(&self) -> Option<SnapshotBacklog> {
         self.running_snapshot().map(|snapshot| snapshot.backlog())
     }

@@ -28,7 +28,7 @@ pub struct SparedKey<'e> {
 }
 
 impl Engine {
-    #[doc(hidden)]
+    /// Keeps eviction from the key until the result is dropped.
     pub fn spare(&self, key: &[u8]) -> SparedKey<'_> {
         let hash = self.hash().of(key);
         let mut hashes = self.spared.hashes.lock();

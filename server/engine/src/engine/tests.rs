@@ -35,8 +35,8 @@ fn a_slot_can_be_counted_listed_and_flushed() {
     bench.check("MSET {t}a 1 {t}b 2 other 3", "+OK");
     let slot = Slot::of_key(b"t");
     assert_eq!(bench.engine.count_keys_in_slot(0, slot), 2);
-    assert_eq!(bench.engine.keys_in_slot(0, slot, 1).len(), 1);
-    assert_eq!(bench.engine.keys_in_slot(0, slot, 9).len(), 2);
+    assert_eq!(bench.engine.report(crate::OnBusy::Wait).keys_in_slot(0, slot, 1).len(), 1);
+    assert_eq!(bench.engine.report(crate::OnBusy::Wait).keys_in_slot(0, slot, 9).len(), 2);
     bench.effects();
     assert_eq!(bench.flush_slot(slot), 2);
     assert_eq!((bench.flush_slot(slot), bench.effects()), (0, vec!["flush".to_owned()]));

@@ -145,7 +145,7 @@ impl Engine {
 
     /// The second hint: the place in the slot's table where the key would be.
     #[inline]
-    pub fn prefetch_bucket(&self, db: usize, key: Awaited) {
+    pub(crate) fn prefetch_bucket(&self, db: usize, key: Awaited) {
         if let Some(data) = self.peek(db, key.slot) {
             data.prefetch_bucket(key.hash);
         }
@@ -153,7 +153,7 @@ impl Engine {
 
     /// The third hint: the key itself and its value.
     #[inline]
-    pub fn prefetch_entry(&self, db: usize, key: Awaited) {
+    pub(crate) fn prefetch_entry(&self, db: usize, key: Awaited) {
         if let Some(data) = self.peek(db, key.slot) {
             prefetch_entry(&data, key.hash);
         }

@@ -74,7 +74,6 @@ impl Reservation {
 
 impl Transaction<'_> {
     /// Reserves its slots, and hands over what its commands have changed. Once it is dropped, eviction and compaction can reach them.
-    #[doc(hidden)]
     pub fn hand_over(&mut self, reservation: &mut Reservation) {
         for (place, slot) in self.slots.each_mut() {
             reservation.add(place, &mut slot.mark);
@@ -205,7 +204,6 @@ impl Engine {
     }
 
     /// The same for a script's conflict. The slot that it found busy may be one that it has reserved itself.
-    #[doc(hidden)]
     pub fn is_script_in_conflict(&self, reservation: &Reservation, conflict: Conflict) -> bool {
         self.conflict_lasts(reservation.holder, conflict)
     }

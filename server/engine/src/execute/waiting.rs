@@ -53,7 +53,6 @@ impl Wait {
     }
 
     /// For an XREAD with these arguments, its IDs with `$` and `+` resolved. Empty for other commands.
-    #[doc(hidden)]
     pub fn stream_ids(&self, args: Args<'_>) -> Vec<String> {
         let Demand::Stream(reader) = &self.waiter.demand else { return Vec::new() };
         let keys = args.skip(args.len() - 2 * self.key_count).take(self.key_count);

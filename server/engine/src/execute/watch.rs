@@ -15,7 +15,6 @@ use nuthatch_proto::slot::Slot;
 use crate::engine::{Engine, Refused};
 use crate::store::attention::Watcher;
 use crate::store::context::Context;
-use crate::store::mark::OnBusy;
 use crate::store::slot::{Gate, Hashed, Place};
 
 /// Whether a key that one client watches has changed, for others to look at.
@@ -59,13 +58,11 @@ impl Watching {
     }
 
     /// The keys with their databases, unless one has changed here. The next primary can then go on watching them.
-    #[doc(hidden)]
     pub fn unchanged_keys(&self) -> Option<impl Iterator<Item = (usize, &[u8])>> {
         (!self.watcher.has_seen_change()).then(|| self.keys().map(|(place, key)| (place.db, key)))
     }
 
     /// Fails the transaction, as a change of a key does.
-    #[doc(hidden)]
     pub fn touch(&self) {
         self.watcher.touch();
     }
@@ -112,11 +109,6 @@ impl Engine {
         watching.bytes += key.len();
         data.attention_mut().watch(key, &watching.watcher);
         Ok(())
-    }
-
-    /// How many different keys are watched and have not changed yet. It looks into every slot.
-    pub fn watched_keys(&self) -> usize {
-        self.report(OnBusy::Wait).watched_keys()
     }
 
     /// Ends the watch over all keys.

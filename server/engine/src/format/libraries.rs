@@ -98,7 +98,7 @@ impl Libraries {
     }
 
     /// The bytes of all code.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -109,7 +109,6 @@ impl<'a> Context<'a> {
     }
 
     /// Whether the last command has failed for lack of memory, and changed nothing. It can run again.
-    #[doc(hidden)]
     #[inline]
     pub fn take_shortage(&self) -> bool {
         self.lacks_memory.take()
@@ -161,7 +160,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Has [`execute`] and [`execute_or_wait`] show the reply between [`EffectSink::join`] and [`EffectSink::part`].
+    /// Has `Engine::execute` and `Engine::execute_or_wait` show the reply between [`EffectSink::join`] and [`EffectSink::part`].
     #[inline]
     pub fn on_reply(&mut self, observer: &'a dyn Fn(&ReplyWriter<'_>)) {
         self.on_reply = Some(observer);

@@ -272,7 +272,7 @@ impl<'a> Effect<'a> {
     }
 
     /// The keys whose values it changes; none if it is about a whole slot.
-    pub fn changed_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let renamed = if let Self::Rename { to, .. } = *self { Some(to) } else { None };
         self.key().into_iter().chain(renamed)
     }

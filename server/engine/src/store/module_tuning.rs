@@ -7,7 +7,6 @@ use crate::value::bloom::Parameters;
 
 /// The settings of JSON documents and Bloom filters.
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct ModuleTuning {
     /// `json-max-document-size`.
     pub json_max_bytes: usize,

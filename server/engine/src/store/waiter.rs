@@ -43,13 +43,11 @@ pub trait Mailbox: Send + Sync {
     }
 
     /// Identifies the command if its reply is to be logged with its effects.
-    #[doc(hidden)]
     fn attempt(&self) -> Option<u128> {
         None
     }
 
     /// The [`Waiter::rank`] of the wait that this one continues, possibly from another engine.
-    #[doc(hidden)]
     fn resumed_rank(&self) -> Option<u64> {
         None
     }
@@ -79,13 +77,11 @@ impl std::fmt::Debug for Waiter {
 
 impl Waiter {
     /// Whether nothing has been taken for it yet, and its wait has not ended.
-    #[doc(hidden)]
     pub fn is_waiting(&self) -> bool {
         !self.claimed.load(Ordering::SeqCst)
     }
 
     /// Of the clients that wait for a key, the one with the lowest rank is served first.
-    #[doc(hidden)]
     pub fn rank(&self) -> u64 {
         self.rank
     }

@@ -212,7 +212,7 @@ impl Engine {
     }
 
     /// Applies one record.
-    pub fn apply_record(&self, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
+    pub(crate) fn apply_record(&self, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
         let Record { db, slot, ref change } = *record;
         if db >= self.databases() {
             return Err(Divergence::NoDatabase(db));

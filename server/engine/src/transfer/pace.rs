@@ -9,7 +9,6 @@ use crate::engine::Engine;
 /// How many bytes a load makes between two pauses.
 const PAUSE_EVERY: usize = 128 * 1024;
 
-#[doc(hidden)]
 impl Engine {
     /// Sets what loads call regularly, with no slot locked. Only the first call counts.
     pub fn set_loading_pause(&self, pause: fn()) {

@@ -49,7 +49,6 @@ impl Engine {
     }
 
     /// The next few names in a slot, its gate open or shut, as SCAN shows them. The cursor is 0 again after the last.
-    #[doc(hidden)]
     pub fn scan_slot(&self, db: usize, slot: Slot, cursor: &mut u64) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         let Some(cell) = self.existing_slot(Place { db, slot }) else { return keys };

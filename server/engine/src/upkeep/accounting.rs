@@ -12,7 +12,6 @@ use crate::store::account::{Account, Event, cost};
 
 /// The counters of one database.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatabaseUsage {
     /// The memory of its keys, values and search indexes, also in slots that are not served.
     pub bytes: u64,
@@ -79,7 +78,6 @@ impl Engine {
     }
 
     /// The memory of a database's search indexes.
-    #[doc(hidden)]
     #[inline]
     pub fn index_memory(&self, db: usize) -> u64 {
         self.hash().index_bytes(db).load(Relaxed) as u64

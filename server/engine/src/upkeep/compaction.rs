@@ -140,7 +140,7 @@ impl Compaction {
             self.walk.restart(scope);
             self.held = Held::default();
         }
-        self.walk.step_with(engine, effort, |cell| self.held.lock(cell), 1) != DefragStep::Done
+        self.walk.step(engine, effort, |cell| self.held.lock(cell)) != DefragStep::Done
     }
 
     /// What was done since the last call.

@@ -104,7 +104,6 @@ impl Pressure {
     }
 }
 
-#[doc(hidden)]
 impl Engine {
     /// Turning compression off leaves compressed values as they are.
     pub fn set_compression(&self, is_on: bool) {
@@ -121,6 +120,7 @@ impl Engine {
         compression.is_on.store(is_on, Release);
     }
 
+    /// Whether `value-compression` is on.
     #[inline]
     pub fn compresses(&self) -> bool {
         self.hash().compression.is_on()
@@ -147,6 +147,7 @@ impl Engine {
         can_compress
     }
 
+    /// What compression has done.
     pub fn compression_stats(&self) -> CompressionStats {
         let mut stats = CompressionStats::default();
         for (_, database) in self.hash().compression.databases() {

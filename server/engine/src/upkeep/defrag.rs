@@ -10,15 +10,12 @@ use crate::engine::locked::Guard;
 use crate::store::slot::{Place, SlotRef};
 use crate::store::table::Position;
 
-/// How often a locked slot is tried before the walk goes on without it.
-const ATTEMPTS: u32 = 8;
-
 /// What a step of a [`Defrag`] came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefragStep {
     /// There is more to do.
     More,
-    /// The next slot is locked: try again later.
+    /// A slot was locked, and is left out.
     Locked,
     /// The pages are counted, and the next steps move blocks.
     Counted {
@@ -74,24 +71,17 @@ pub struct Defrag {
     blocks: usize,
     /// Whether one of those was moved.
     has_moved: bool,
-    attempts: u32,
     key_hits: u64,
     key_misses: u64,
 }
 
 impl Defrag {
-    /// Works on one slot, for about as long as it takes to look at `effort` blocks.
-    pub fn step(&mut self, engine: &Engine, effort: usize) -> DefragStep {
-        self.step_with(engine, effort, SlotRef::try_lock, ATTEMPTS)
-    }
-
-    /// The same with another way to lock a slot, which is left out after `attempts` failures.
-    pub(super) fn step_with<'e>(
+    /// Works on one slot, for about as long as it takes to look at `effort` blocks. A slot that `lock` refuses is left out.
+    pub(super) fn step<'e>(
         &mut self,
         engine: &'e Engine,
         effort: usize,
         lock: impl FnOnce(SlotRef<'e>) -> Option<Guard<'e>>,
-        attempts: u32,
     ) -> DefragStep {
         if self.db == engine.databases() {
             if self.pass.is_moving() {
@@ -110,13 +100,9 @@ impl Defrag {
             self.go_to(slot.index());
         }
         let Some(mut data) = lock(cell) else {
-            self.attempts += 1;
-            if self.attempts == attempts {
-                self.go_to(slot.index() + 1);
-            }
+            self.go_to(slot.index() + 1);
             return DefragStep::Locked;
         };
-        self.attempts = 0;
         let _step = work::Step::with_budget("defragmentation", effort);
         self.pass.grant(effort.max(1));
         while let Some(mut part) = data.part(&mut self.within) {
@@ -149,11 +135,11 @@ impl Defrag {
 
     fn go_to(&mut self, slot: usize) {
         (self.slot, self.within, self.blocks) = (slot, Position::default(), 0);
-        (self.has_moved, self.attempts) = (false, 0);
+        self.has_moved = false;
     }
 
     /// What was done since the last call.
-    pub fn take_counts(&mut self) -> DefragCounts {
+    pub(crate) fn take_counts(&mut self) -> DefragCounts {
         use std::mem::take;
         DefragCounts {
             hits: take(&mut self.pass.moved),
@@ -215,7 +201,7 @@ mod tests {
         assert!(before.iter().all(|reply| !reply.starts_with('-') && reply != "[]"));
         let counts = [1, 7, 1000].map(|effort| {
             let mut defrag = moving_everything();
-            while defrag.step(&bench.engine, effort) != DefragStep::Done {}
+            while defrag.step(&bench.engine, effort, SlotRef::try_lock) != DefragStep::Done {}
             defrag.take_counts()
         });
         assert_eq!((counts[0].key_hits, counts[0].key_misses), (3003 + 20, 0));
@@ -230,7 +216,7 @@ mod tests {
         fill(&mut model);
         let mut defrag = moving_everything();
         for n in 0..3000 {
-            if defrag.step(&bench.engine, 5) == DefragStep::Done {
+            if defrag.step(&bench.engine, 5, SlotRef::try_lock) == DefragStep::Done {
                 defrag = moving_everything();
             }
             let writes =
@@ -257,7 +243,7 @@ mod tests {
             bench.run(&format!("XREADGROUP GROUP group consumer STREAMS {{streams}}{n} >"));
         }
         for mut defrag in [Defrag::default(), moving_everything()] {
-            while defrag.step(&bench.engine, 1000) != DefragStep::Done {}
+            while defrag.step(&bench.engine, 1000, SlotRef::try_lock) != DefragStep::Done {}
         }
         bench.check("FLUSHALL", "+OK");
         while bench.engine.reclaim(512) > 0 {}
@@ -270,10 +256,10 @@ mod tests {
         bench.check("MSET a 1 b 2", "+OK");
         let _held = bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).lock();
         let mut defrag = moving_everything();
-        let steps = std::iter::repeat_with(|| defrag.step(&bench.engine, 100));
+        let steps = std::iter::repeat_with(|| defrag.step(&bench.engine, 100, SlotRef::try_lock));
         let locked =
             steps.take_while(|&step| step != DefragStep::Done).filter(|&step| step == DefragStep::Locked);
-        assert_eq!(locked.count(), ATTEMPTS as usize);
+        assert_eq!(locked.count(), 1);
         assert_eq!(defrag.take_counts().key_hits, 1);
     }
 }

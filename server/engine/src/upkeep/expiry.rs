@@ -69,7 +69,6 @@ impl Engine {
     }
 
     /// Follows up to `hints` due hints, in a time that does not depend on the number of keys.
-    #[doc(hidden)]
     pub fn expire_step(&self, cx: &mut Context<'_>, hints: usize) -> Expired {
         if self.hash().is_passive() {
             return Expired::default();
@@ -101,12 +100,11 @@ impl Engine {
 
     /// Forgets what it knows of deadlines that are none any more, where most are: in place of [`Self::expire_due`], for a
     /// server that removes nothing by itself.
-    pub fn forget_hints(&self, cx: &mut Context<'_>) {
+    pub(crate) fn forget_hints(&self, cx: &mut Context<'_>) {
         while self.rebuild_step(cx.now) {}
     }
 
     /// Does a slice of that, and returns whether more may be left.
-    #[doc(hidden)]
     pub fn rebuild_step(&self, now: Timestamp) -> bool {
         self.retry_cleanups();
         let _step = work::Step::begin("a wheel's rebuild");

@@ -5,7 +5,6 @@ use nuthatch_proto::ids::Timestamp;
 use crate::engine::Engine;
 use crate::engine::report::Report;
 use crate::store::entry::ValueRef;
-use crate::store::mark::OnBusy;
 use crate::value::Kind;
 
 /// A slot's lock is released after so many steps of its scan.
@@ -32,15 +31,10 @@ impl Engine {
             }
         }
     }
-
-    /// From a small sample: the percentage of the keys with an expiry time that are overdue, and the same for hashes with such fields.
-    pub fn stale_percentages(&self, now: Timestamp) -> [f64; 2] {
-        self.report(OnBusy::Wait).stale_percentages(now)
-    }
 }
 
 impl Report<'_> {
-    /// See [`Engine::stale_percentages`].
+    /// From a small sample: the percentage of the keys with an expiry time that are overdue, and the same for hashes with such fields.
     pub fn stale_percentages(&self, now: Timestamp) -> [f64; 2] {
         let mut counts = [(0_u32, 0_u32); 2];
         for (_, data) in self.engine.used_databases().flat_map(|db| self.slots(db).take(SAMPLED_SLOTS)) {

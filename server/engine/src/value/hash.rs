@@ -38,10 +38,10 @@ impl Default for Hash {
 
 impl Hash {
     /// The last deadline a field can have.
-    pub const LAST_DEADLINE: Timestamp = Timestamp((1 << 46) - 1);
+    pub(crate) const LAST_DEADLINE: Timestamp = Timestamp((1 << 46) - 1);
 
     /// An empty hash.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
@@ -57,7 +57,7 @@ impl Hash {
 
     /// How many fields there are.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Form::Compact(packed) => packed.len() / 2,
             Form::Table(table) => table.len(),
@@ -66,12 +66,12 @@ impl Hash {
     }
 
     /// Whether there is none; such a key does not exist.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// What `OBJECT ENCODING` says.
-    pub fn encoding(&self) -> &'static str {
+    pub(crate) fn encoding(&self) -> &'static str {
         match &self.0 {
             Form::Compact(_) => "listpack",
             Form::Table(_) => "hashtable",
@@ -80,7 +80,7 @@ impl Hash {
     }
 
     /// The heap memory it holds.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Compact(packed) => packed.memory_bytes(),
             Form::Table(table) => size_of::<Table>() + table.memory_bytes(),
@@ -89,7 +89,7 @@ impl Hash {
     }
 
     /// How many allocations dropping it frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         match &self.0 {
             Form::Compact(_) => 1,
             Form::Table(table) => table.free_effort(),
@@ -127,7 +127,7 @@ impl Hash {
 
     /// The value of a field.
     #[inline]
-    pub fn get(&self, field: &[u8]) -> Option<Item<'_>> {
+    pub(crate) fn get(&self, field: &[u8]) -> Option<Item<'_>> {
         match &self.0 {
             Form::Compact(packed) => {
                 let at = packed.find(Item::new(field), 2)?;
@@ -139,13 +139,13 @@ impl Hash {
     }
 
     /// Whether the field is there.
-    pub fn contains(&self, field: &[u8]) -> bool {
+    pub(crate) fn contains(&self, field: &[u8]) -> bool {
         self.get(field).is_some()
     }
 
     /// Makes ready for so many fields, the longest of their names and values so long: beyond the limits the table is
     /// built at once. Redis judges a command's arguments so, before it looks whether the fields are there.
-    pub fn prepare(&mut self, fields: usize, longest: usize, limits: &Limits) {
+    pub(crate) fn prepare(&mut self, fields: usize, longest: usize, limits: &Limits) {
         if let Form::Expiring(expiring) = &mut self.0 {
             expiring.fields.prepare(fields, longest, limits);
         } else if fields > limits.hash_entries || longest > limits.hash_value {
@@ -155,7 +155,7 @@ impl Hash {
 
     /// Gives a field a value, which keeps the deadline that the field may have; whether the field is new.
     #[inline]
-    pub fn set(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
+    pub(crate) fn set(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
         match &mut self.0 {
             Form::Table(table) => return table.set(field, value),
             Form::Expiring(expiring) => return expiring.fields.set(field, value, limits),
@@ -189,7 +189,7 @@ impl Hash {
     }
 
     /// Takes a field away; whether it was there.
-    pub fn remove(&mut self, field: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, field: &[u8]) -> bool {
         match &mut self.0 {
             Form::Table(table) => table.remove(field),
             Form::Expiring(expiring) => expiring.remove(field),
@@ -204,7 +204,7 @@ impl Hash {
     }
 
     /// The fields with their values: in the order of insertion while compact, else in none.
-    pub fn iter(&self) -> impl Iterator<Item = (Item<'_>, Item<'_>)> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Item<'_>, Item<'_>)> + Clone {
         let (packed, table) = match &self.plain().0 {
             Form::Compact(packed) => (Some(packed.pairs()), None),
             Form::Table(table) => (None, Some(table.records())),
@@ -222,7 +222,7 @@ impl Hash {
 
     /// Shows some of the fields and the next cursor, 0 at the end: the whole of a compact hash, a bucket of a table.
     /// A field that is there from the first call to the last is shown at least once.
-    pub fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Item<'a>, Item<'a>)) -> u64 {
+    pub(crate) fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Item<'a>, Item<'a>)) -> u64 {
         match &self.0 {
             Form::Compact(packed) => {
                 packed.pairs().for_each(|(field, value)| visit(field, value));
@@ -236,12 +236,12 @@ impl Hash {
     }
 
     /// Whether a field is found and drawn in the same time however many there are.
-    pub fn has_index(&self) -> bool {
+    pub(crate) fn has_index(&self) -> bool {
         matches!(self.plain().0, Form::Table(_))
     }
 
     /// A field that the dice choose, each with the same chance, and its value.
-    pub fn random(&self, rng: &mut Rng) -> Option<(Item<'_>, Item<'_>)> {
+    pub(crate) fn random(&self, rng: &mut Rng) -> Option<(Item<'_>, Item<'_>)> {
         match &self.0 {
             Form::Compact(packed) => {
                 let mut items = packed.from(rng.below(self.len()) * 2);
@@ -273,12 +273,12 @@ impl Hash {
     }
 
     /// The deadline of a field, if it has one.
-    pub fn deadline(&self, field: &[u8]) -> Option<Timestamp> {
+    pub(crate) fn deadline(&self, field: &[u8]) -> Option<Timestamp> {
         self.expiring()?.deadline(field)
     }
 
     /// Gives a field a deadline, below 2^53 milliseconds; whether the field is there.
-    pub fn set_deadline(&mut self, field: &[u8], deadline: Timestamp, limits: &Limits) -> bool {
+    pub(crate) fn set_deadline(&mut self, field: &[u8], deadline: Timestamp, limits: &Limits) -> bool {
         if !self.contains(field) {
             return false;
         }
@@ -300,12 +300,12 @@ impl Hash {
 
     /// Takes a field's deadline away; whether it had one.
     #[inline]
-    pub fn clear_deadline(&mut self, field: &[u8]) -> bool {
+    pub(crate) fn clear_deadline(&mut self, field: &[u8]) -> bool {
         self.expiring_mut().is_some_and(|expiring| expiring.clear_deadline(field))
     }
 
     /// Whether any field has a deadline.
-    pub fn has_deadlines(&self) -> bool {
+    pub(crate) fn has_deadlines(&self) -> bool {
         self.expiring().is_some_and(Expiring::has_deadlines)
     }
 
@@ -315,7 +315,7 @@ impl Hash {
     }
 
     /// Takes away a field whose deadline has come, the earliest first; its name.
-    pub fn pop_expired(&mut self, now: Timestamp) -> Option<Vec<u8>> {
+    pub(crate) fn pop_expired(&mut self, now: Timestamp) -> Option<Vec<u8>> {
         self.expiring_mut()?.pop_expired(now)
     }
 
@@ -346,12 +346,12 @@ impl Hash {
     /// The time at which somebody is to call [`Self::pop_expired`], unless this was answered before and still lies ahead:
     /// one who comes at every time that this answers, and asks again, comes in time for every field.
     #[inline]
-    pub fn call(&mut self, now: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn call(&mut self, now: Timestamp) -> Option<Timestamp> {
         self.expiring_mut()?.call(now)
     }
 
     /// The time that [`Self::call`] answered last, for one who forgot.
-    pub fn called(&self) -> Option<Timestamp> {
+    pub(crate) fn called(&self) -> Option<Timestamp> {
         self.expiring()?.called()
     }
 

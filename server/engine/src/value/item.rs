@@ -42,13 +42,13 @@ pub type IntegerText = itoa::Buffer;
 impl<'a> Item<'a> {
     /// The element that `text` is: an integer if it is exactly the decimal text of one.
     #[inline]
-    pub fn new(text: &'a [u8]) -> Self {
+    pub(crate) fn new(text: &'a [u8]) -> Self {
         parse_integer(text).map_or(Self::Bytes(text), Self::Integer)
     }
 
     /// The element's bytes; an integer's are written to `room`.
     #[inline]
-    pub fn bytes<'b>(self, room: &'b mut IntegerText) -> &'b [u8]
+    pub(crate) fn bytes<'b>(self, room: &'b mut IntegerText) -> &'b [u8]
     where
         'a: 'b,
     {
@@ -59,18 +59,18 @@ impl<'a> Item<'a> {
     }
 
     /// The element's bytes, copied.
-    pub fn to_vec(self) -> Vec<u8> {
+    pub(crate) fn to_vec(self) -> Vec<u8> {
         self.bytes(&mut IntegerText::new()).to_vec()
     }
 
     /// Whether it is that byte string.
     #[inline]
-    pub fn is(self, text: &[u8]) -> bool {
+    pub(crate) fn is(self, text: &[u8]) -> bool {
         self.bytes(&mut IntegerText::new()) == text
     }
 
     /// Compares the elements' bytes.
-    pub fn cmp_bytes(self, other: Item<'_>) -> Ordering {
+    pub(crate) fn cmp_bytes(self, other: Item<'_>) -> Ordering {
         self.bytes(&mut IntegerText::new()).cmp(other.bytes(&mut IntegerText::new()))
     }
 

@@ -66,26 +66,21 @@ impl Default for List {
 
 impl List {
     /// An empty list.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// How many elements there are.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Form::Packed(chunk) => chunk.elements().len(),
             Form::Row(row) => row.len(),
         }
     }
 
-    /// Whether there is none; such a key does not exist.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// What `OBJECT ENCODING` says.
-    pub fn encoding(&self) -> &'static str {
+    pub(crate) fn encoding(&self) -> &'static str {
         match &self.0 {
             Form::Packed(_) => "listpack",
             Form::Row(_) => "quicklist",
@@ -93,7 +88,7 @@ impl List {
     }
 
     /// The heap memory it holds.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Packed(chunk) => chunk.memory_bytes(),
             Form::Row(row) => size_of::<Row>() + row.memory_bytes(),
@@ -101,7 +96,7 @@ impl List {
     }
 
     /// How many allocations dropping it frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         match &self.0 {
             Form::Packed(_) => 1,
             Form::Row(row) => row.chunk_count(),
@@ -126,7 +121,7 @@ impl List {
 
     /// Adds an element at an end.
     #[inline]
-    pub fn push(&mut self, end: End, text: &[u8], limits: &Limits) {
+    pub(crate) fn push(&mut self, end: End, text: &[u8], limits: &Limits) {
         let item = Item::new(text);
         let cost = Chunk::cost(item);
         match &mut self.0 {
@@ -157,7 +152,7 @@ impl List {
 
     /// The element at an end.
     #[inline]
-    pub fn peek(&self, end: End) -> Option<Item<'_>> {
+    pub(crate) fn peek(&self, end: End) -> Option<Item<'_>> {
         match &self.0 {
             Form::Packed(chunk) => chunk.elements().peek(end),
             Form::Row(row) => row.peek(end),
@@ -166,7 +161,7 @@ impl List {
 
     /// Takes the element at an end away.
     #[inline]
-    pub fn pop(&mut self, end: End, limits: &Limits) {
+    pub(crate) fn pop(&mut self, end: End, limits: &Limits) {
         match &mut self.0 {
             Form::Packed(chunk) => chunk.edit(|chunk| chunk.pop(end)),
             Form::Row(row) => {
@@ -177,7 +172,7 @@ impl List {
     }
 
     /// Puts an element before the one at an index; at the end for an index past the last.
-    pub fn insert(&mut self, index: usize, text: &[u8], limits: &Limits) {
+    pub(crate) fn insert(&mut self, index: usize, text: &[u8], limits: &Limits) {
         if index >= self.len() {
             return self.push(End::Right, text, limits);
         }
@@ -196,7 +191,7 @@ impl List {
     }
 
     /// Puts another element in the place of the one at an index; whether there is one.
-    pub fn set(&mut self, index: usize, text: &[u8], limits: &Limits) -> bool {
+    pub(crate) fn set(&mut self, index: usize, text: &[u8], limits: &Limits) -> bool {
         if index >= self.len() {
             return false;
         }
@@ -218,7 +213,7 @@ impl List {
     }
 
     /// Takes the elements of a range away, cut to those that are there.
-    pub fn remove(&mut self, range: Range<usize>, limits: &Limits) {
+    pub(crate) fn remove(&mut self, range: Range<usize>, limits: &Limits) {
         let range = range.start..range.end.min(self.len());
         if range.is_empty() {
             return;
@@ -236,7 +231,7 @@ impl List {
     }
 
     /// Takes away the elements that are that text, up to so many from that end on; where they stood.
-    pub fn remove_matching(&mut self, text: &[u8], from: End, count: usize, limits: &Limits) -> Found {
+    pub(crate) fn remove_matching(&mut self, text: &[u8], from: End, count: usize, limits: &Limits) -> Found {
         let wanted = Item::new(text);
         let removed = match &mut self.0 {
             Form::Packed(chunk) => chunk.edit(|chunk| {
@@ -251,7 +246,7 @@ impl List {
     }
 
     /// The elements from one on.
-    pub fn iter_from(&self, index: usize) -> impl Iterator<Item = Item<'_>> + Clone {
+    pub(crate) fn iter_from(&self, index: usize) -> impl Iterator<Item = Item<'_>> + Clone {
         let (packed, row) = match &self.0 {
             Form::Packed(chunk) => (Some(chunk.elements().iter_from(index)), None),
             Form::Row(row) => (None, Some(row.iter_from(index))),
@@ -260,12 +255,12 @@ impl List {
     }
 
     /// The elements in order.
-    pub fn iter(&self) -> impl Iterator<Item = Item<'_>> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Item<'_>> + Clone {
         self.iter_from(0)
     }
 
     /// The elements from the last to the first.
-    pub fn iter_back(&self) -> impl Iterator<Item = Item<'_>> {
+    pub(crate) fn iter_back(&self) -> impl Iterator<Item = Item<'_>> {
         let (packed, row) = match &self.0 {
             Form::Packed(chunk) => (Some(chunk.elements().iter_back()), None),
             Form::Row(row) => (None, Some(row.iter_back())),

@@ -34,13 +34,13 @@ impl Default for Set {
 
 impl Set {
     /// An empty set.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// How many members there are.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Form::Integers(integers) => integers.len(),
             Form::Compact(packed) => packed.len(),
@@ -49,12 +49,12 @@ impl Set {
     }
 
     /// Whether there is none; such a key does not exist.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// What `OBJECT ENCODING` says.
-    pub fn encoding(&self) -> &'static str {
+    pub(crate) fn encoding(&self) -> &'static str {
         match &self.0 {
             Form::Integers(_) => "intset",
             Form::Compact(_) => "listpack",
@@ -63,7 +63,7 @@ impl Set {
     }
 
     /// The heap memory it holds.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Integers(integers) => integers.memory_bytes(),
             Form::Compact(packed) => packed.memory_bytes(),
@@ -72,7 +72,7 @@ impl Set {
     }
 
     /// How many allocations dropping it frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         match &self.0 {
             Form::Integers(_) | Form::Compact(_) => 1,
             Form::Table(table) => table.free_effort(),
@@ -81,7 +81,7 @@ impl Set {
 
     /// Whether the member is there, an element perhaps of another set, which may keep it in another form.
     #[inline]
-    pub fn has(&self, member: Item<'_>) -> bool {
+    pub(crate) fn has(&self, member: Item<'_>) -> bool {
         match (&self.0, member) {
             (Form::Integers(integers), Item::Integer(number)) => integers.contains(number),
             (Form::Compact(packed), Item::Integer(_)) => packed.find(member, 1).is_some(),
@@ -114,7 +114,7 @@ impl Set {
 
     /// Whether the member is there.
     #[inline]
-    pub fn contains(&self, member: &[u8]) -> bool {
+    pub(crate) fn contains(&self, member: &[u8]) -> bool {
         match &self.0 {
             Form::Table(table) => table.find(member).is_some(),
             Form::Compact(packed) => packed.find(Item::new(member), 1).is_some(),
@@ -127,7 +127,7 @@ impl Set {
 
     /// Makes ready for so many members to be added by one command, of which `first` is the first. Redis judges the
     /// command by its count of arguments, so that many at once convert earlier than many in turn.
-    pub fn prepare(&mut self, members: usize, first: &[u8], limits: &Limits) {
+    pub(crate) fn prepare(&mut self, members: usize, first: &[u8], limits: &Limits) {
         let fits_integers = members <= limits.set_integers;
         match &self.0 {
             Form::Integers(integers) if integers.len() == 0 => {
@@ -152,7 +152,7 @@ impl Set {
 
     /// Adds a member; whether it was missing.
     #[inline]
-    pub fn insert(&mut self, member: &[u8], limits: &Limits) -> bool {
+    pub(crate) fn insert(&mut self, member: &[u8], limits: &Limits) -> bool {
         match &mut self.0 {
             Form::Table(table) => matches!(table.upsert(member, &[]), Slot::Added(_)),
             Form::Compact(packed) => {
@@ -191,7 +191,7 @@ impl Set {
     }
 
     /// Takes a member away; whether it was there.
-    pub fn remove(&mut self, member: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         match &mut self.0 {
             Form::Table(table) => table.remove(member),
             Form::Compact(packed) => match packed.find(Item::new(member), 1) {
@@ -209,7 +209,7 @@ impl Set {
     }
 
     /// The members: ascending while all are integers, else in no order that means anything.
-    pub fn iter(&self) -> impl Iterator<Item = Item<'_>> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Item<'_>> + Clone {
         let (integers, packed, table) = match &self.0 {
             Form::Integers(integers) => (Some(integers.iter()), None, None),
             Form::Compact(packed) => (None, Some(packed.iter()), None),
@@ -223,7 +223,7 @@ impl Set {
 
     /// Shows some of the members and the next cursor, 0 at the end: the whole of a compact set, a bucket of a table. A
     /// member that is there from the first call to the last is shown at least once.
-    pub fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Item<'a>)) -> u64 {
+    pub(crate) fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Item<'a>)) -> u64 {
         match &self.0 {
             Form::Table(table) => table.scan(cursor, |record| visit(Item::Bytes(record.key))),
             Form::Integers(_) | Form::Compact(_) => {
@@ -234,12 +234,12 @@ impl Set {
     }
 
     /// Whether drawing a member takes the same time however many there are.
-    pub fn has_index(&self) -> bool {
+    pub(crate) fn has_index(&self) -> bool {
         !matches!(self.0, Form::Compact(_))
     }
 
     /// A member that the dice choose, each with the same chance.
-    pub fn random(&self, rng: &mut Rng) -> Option<Item<'_>> {
+    pub(crate) fn random(&self, rng: &mut Rng) -> Option<Item<'_>> {
         match &self.0 {
             Form::Integers(integers) if integers.len() == 0 => None,
             Form::Integers(integers) => Some(Item::Integer(integers.at(rng.below(integers.len())))),

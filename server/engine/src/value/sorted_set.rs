@@ -74,13 +74,13 @@ fn read_score(value: &[u8]) -> f64 {
 
 impl SortedSet {
     /// An empty sorted set.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// How many members there are.
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Form::Compact(compact) => compact.len(),
             Form::Indexed(indexed) => indexed.scores.len(),
@@ -88,12 +88,12 @@ impl SortedSet {
     }
 
     /// Whether there is none; such a key does not exist.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// What `OBJECT ENCODING` says.
-    pub fn encoding(&self) -> &'static str {
+    pub(crate) fn encoding(&self) -> &'static str {
         match &self.0 {
             Form::Compact(_) => "listpack",
             Form::Indexed(_) => "skiplist",
@@ -101,12 +101,12 @@ impl SortedSet {
     }
 
     /// Whether it is small and kept as such: members of it are found by walking.
-    pub fn is_compact(&self) -> bool {
+    pub(crate) fn is_compact(&self) -> bool {
         matches!(self.0, Form::Compact(_))
     }
 
     /// The heap memory it holds.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Compact(compact) => compact.memory_bytes(),
             Form::Indexed(indexed) => {
@@ -116,7 +116,7 @@ impl SortedSet {
     }
 
     /// How many allocations dropping it frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         match &self.0 {
             Form::Compact(_) => 1,
             Form::Indexed(indexed) => indexed.scores.free_effort() + indexed.order.node_count(),
@@ -153,7 +153,7 @@ impl SortedSet {
 
     /// A member's score.
     #[inline]
-    pub fn score(&self, member: &[u8]) -> Option<f64> {
+    pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
         match &self.0 {
             Form::Compact(compact) => compact.score(member),
             Form::Indexed(indexed) => indexed.scores.get(member).map(read_score),
@@ -161,14 +161,14 @@ impl SortedSet {
     }
 
     /// A member's rank, from the lowest score.
-    pub fn rank(&self, member: &[u8]) -> Option<usize> {
+    pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
         let score = self.score(member)?;
         Some(self.count(|other_score, other| other_score < score || (other_score == score && other < member)))
     }
 
     /// Makes ready for so many members to be added by one command, the longest so long. Redis judges the command by
     /// its arguments, so that many at once convert earlier than many in turn.
-    pub fn prepare(&mut self, members: usize, longest: usize, limits: &Limits) {
+    pub(crate) fn prepare(&mut self, members: usize, longest: usize, limits: &Limits) {
         let too_long = self.is_empty() && longest > limits.sorted_set_value;
         if members > limits.sorted_set_entries || too_long {
             self.become_indexed(members, limits);
@@ -176,7 +176,7 @@ impl SortedSet {
     }
 
     /// Shows `decide` the member's score and gives the member the score it answers, if it answers one: not NaN.
-    pub fn upsert(
+    pub(crate) fn upsert(
         &mut self,
         member: &[u8],
         limits: &Limits,
@@ -221,7 +221,7 @@ impl SortedSet {
     }
 
     /// Takes a member away; its score, if it was there.
-    pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
+    pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match &mut self.0 {
             Form::Compact(compact) => compact.remove(member),
             Form::Indexed(indexed) => indexed.remove(member),
@@ -229,7 +229,7 @@ impl SortedSet {
     }
 
     /// Takes the members of these ranks away and shows each to `removed`.
-    pub fn remove_range(&mut self, ranks: Range<usize>, mut removed: impl FnMut(&[u8])) {
+    pub(crate) fn remove_range(&mut self, ranks: Range<usize>, mut removed: impl FnMut(&[u8])) {
         if let Form::Compact(compact) = &mut self.0 {
             return compact.remove_range(ranks, removed);
         }
@@ -245,7 +245,7 @@ impl SortedSet {
     }
 
     /// The member at one end, and its score.
-    pub fn extreme(&self, end: Extreme) -> Option<(Item<'_>, f64)> {
+    pub(crate) fn extreme(&self, end: Extreme) -> Option<(Item<'_>, f64)> {
         let last = self.len().checked_sub(1)?;
         match end {
             Extreme::Lowest => self.range(0..1).next(),
@@ -254,7 +254,7 @@ impl SortedSet {
     }
 
     /// The members of these ranks with their scores, ascending.
-    pub fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = (Item<'_>, f64)> {
+    pub(crate) fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = (Item<'_>, f64)> {
         let (compact, indexed) = match &self.0 {
             Form::Compact(compact) => (Some(compact.iter().skip(ranks.start)), None),
             Form::Indexed(indexed) => (None, Some((indexed, indexed.order.ascending(ranks.start)))),
@@ -264,7 +264,7 @@ impl SortedSet {
     }
 
     /// The members of these ranks with their scores, descending.
-    pub fn range_reversed(&self, ranks: Range<usize>) -> impl Iterator<Item = (Item<'_>, f64)> {
+    pub(crate) fn range_reversed(&self, ranks: Range<usize>) -> impl Iterator<Item = (Item<'_>, f64)> {
         let (compact, indexed) = match &self.0 {
             Form::Compact(compact) => {
                 let members: Vec<_> = compact.iter().skip(ranks.start).take(ranks.len()).collect();
@@ -279,13 +279,13 @@ impl SortedSet {
     }
 
     /// The members with their scores, ascending.
-    pub fn iter(&self) -> impl Iterator<Item = (Item<'_>, f64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Item<'_>, f64)> {
         self.range(0..self.len())
     }
 
     /// Shows the members at the cursor; the next cursor, 0 after the last of them. A member that is there from the first
     /// call to the last is shown at least once, however the set grows or shrinks in between.
-    pub fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Item<'a>, f64)) -> u64 {
+    pub(crate) fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(Item<'a>, f64)) -> u64 {
         match &self.0 {
             Form::Compact(compact) => {
                 compact.iter().for_each(|(member, score)| visit(member, score));
@@ -298,7 +298,7 @@ impl SortedSet {
     }
 
     /// A member that the dice choose, each with the same chance, and its score.
-    pub fn random(&self, rng: &mut Rng) -> Option<(Item<'_>, f64)> {
+    pub(crate) fn random(&self, rng: &mut Rng) -> Option<(Item<'_>, f64)> {
         match &self.0 {
             Form::Compact(compact) => compact.from(rng.below(compact.len())).next(),
             Form::Indexed(indexed) => {
@@ -309,13 +309,13 @@ impl SortedSet {
     }
 
     /// The ranks of the members whose scores lie in a range.
-    pub fn ranks_by_score(&self, range: &ScoreRange) -> Range<usize> {
+    pub(crate) fn ranks_by_score(&self, range: &ScoreRange) -> Range<usize> {
         let start = self.count(|score, _| range.is_below(score));
         start..self.count(|score, _| range.is_not_above(score)).max(start)
     }
 
     /// The ranks of the members that lie in a range. It means something only where all scores are equal.
-    pub fn ranks_by_lex(&self, range: &LexRange<'_>) -> Range<usize> {
+    pub(crate) fn ranks_by_lex(&self, range: &LexRange<'_>) -> Range<usize> {
         let start = self.count(|_, member| range.is_below(member));
         start..self.count(|_, member| range.is_not_above(member)).max(start)
     }

@@ -14,10 +14,10 @@ impl Bench {
 
     fn load_library(&self, code: &str) {
         let code = Arc::from(format!("#!lua name=l\n{code}").as_bytes());
-        let (catalog, problems) =
-            Catalog::default().with_code([("l", &code)].into_iter(), self.limit, RELOAD_TIMEOUT);
+        let (update, problems) =
+            Catalog::default().prepare([("l", Some(&code))].into_iter(), self.limit, RELOAD_TIMEOUT);
         assert_eq!(problems, []);
-        self.scripts.functions.publish(catalog);
+        self.scripts.functions.update(update);
     }
 
     fn call_function(&self, name: &str) -> String {

@@ -179,7 +179,7 @@ pub(super) fn apply(node: &Node) {
 
 pub(super) fn rewrite(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let agreed = cluster_options::for_rewrite(call.node);
-    match call.node.users.save(|users| call.node.config.rewrite_in_cluster(users, &agreed)) {
+    match call.node.users.save(|users| call.node.config.rewrite(users, &agreed)) {
         Ok(()) => {
             tracing::info!("CONFIG REWRITE executed with success.");
             reply.ok();

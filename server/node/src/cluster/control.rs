@@ -217,13 +217,7 @@ fn load_or_found(
         storage: identity::storage_id()?,
         shard: identity::shard_id()?,
     };
-    log.found_at(
-        version,
-        &identity,
-        process,
-        identity::group_id()?,
-        announce.address(|| LOOPBACK.to_owned()),
-    )?;
+    log.found(version, &identity, process, identity::group_id()?, announce.address(|| LOOPBACK.to_owned()))?;
     Ok(log.load()?.ok_or_else(|| log.damaged("the file is empty after initialisation"))?)
 }
 

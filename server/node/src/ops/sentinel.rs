@@ -37,16 +37,19 @@ pub(crate) fn describe_in_any_role(node: &Node, tls: bool) -> Result<Service, No
     let (view, settings, replication) = (cluster.view(), node.config.settings(), cluster.replication());
     let is_unreadable =
         |&id: &_| has_part(&view.topology, id) || (id == view.me && !replication.is_readable());
-    let mut context = Context::default();
-    context.name = master_name(node);
-    context.tls = tls;
-    context.endpoint_type = settings.cluster.endpoint_type;
-    context.now = clock::to_wall(clock::now());
-    context.node_timeout = settings.cluster.node_timeout;
-    context.lacks_lease = replication.reign.is_shut(true);
+    let mut unreadable = Vec::new();
     if view.topology.layout() == Layout::Single {
-        context.unreadable = view.topology.nodes().map(|member| member.id).filter(is_unreadable).collect();
+        unreadable.extend(view.topology.nodes().map(|member| member.id).filter(is_unreadable));
     }
+    let context = Context {
+        name: master_name(node),
+        tls,
+        endpoint_type: settings.cluster.endpoint_type,
+        now: clock::to_wall(clock::now()),
+        node_timeout: settings.cluster.node_timeout,
+        lacks_lease: replication.reign.is_shut(true),
+        unreadable,
+    };
     cluster.shared.members.probes.refresh();
     Service::new(&view.topology, &cluster.observed(&view), context)
 }

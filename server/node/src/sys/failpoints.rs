@@ -42,7 +42,6 @@ pub(crate) fn warn_if_set() {
 }
 
 /// The variable that has the workers apply even the smallest batches, so that light test loads reach them.
-#[doc(hidden)]
 pub const ALWAYS_PARALLEL: &str = "NUTHATCH_ALWAYS_PARALLEL";
 
 pub(crate) fn always_parallel() -> bool {
@@ -51,7 +50,6 @@ pub(crate) fn always_parallel() -> bool {
 }
 
 /// The variable that has connections move between IO threads all the time, whatever the load.
-#[doc(hidden)]
 pub const ALWAYS_MOVE: &str = "NUTHATCH_ALWAYS_MOVE";
 
 /// If `NUTHATCH_ALWAYS_COMPRESS` is set, keeps every compact hash compressed, so that the small ones of other suites are.

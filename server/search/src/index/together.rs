@@ -25,7 +25,6 @@ impl Member<'_> {
     }
 }
 
-#[doc(hidden)]
 impl Index {
     /// Reads the slots that these indexes of one database still lack. [`Self::refresh`] completes each index.
     pub fn read_slots_together(

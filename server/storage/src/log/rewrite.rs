@@ -29,7 +29,7 @@ impl Rewrite<'_> {
     }
 
     /// Fails with [`io::ErrorKind::Interrupted`] if the log has detached or was switched off since the rewrite began.
-    pub fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         self.check_in(&self.log.state.lock())
     }
 

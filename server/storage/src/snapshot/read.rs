@@ -92,7 +92,7 @@ impl<R: Read> SnapshotReader<R> {
     }
 
     /// The function libraries, which precede the first block.
-    pub fn into_libraries(self) -> Libraries {
+    pub(crate) fn into_libraries(self) -> Libraries {
         self.libraries
     }
 

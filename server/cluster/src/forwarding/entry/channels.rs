@@ -274,10 +274,6 @@ impl<H: Host> Channels<H> {
         self.open.is_empty() && self.is_listening()
     }
 
-    pub fn has_met_failure(&self) -> bool {
-        self.has_met_failure
-    }
-
     /// Whether pushes and replies come from one channel, so that they can keep its order.
     pub fn interleaves_messages(&self) -> bool {
         self.profile.is_subscribed && self.attachment.is_some() && !self.has_met_failure

@@ -71,7 +71,7 @@ impl Routes {
     }
 
     /// The shard, unless it was dissolved or has started empty since then.
-    pub fn continuation(&self, old: &ShardEpoch) -> Option<&Shard> {
+    pub(crate) fn continuation(&self, old: &ShardEpoch) -> Option<&Shard> {
         self.topology.shard(old.shard).filter(|shard| shard.history == old.history)
     }
 
@@ -80,7 +80,7 @@ impl Routes {
     }
 
     /// Whether the shard's present primary has every write of that one.
-    pub fn is_lossless_since(&self, old: &ShardEpoch) -> bool {
+    pub(crate) fn is_lossless_since(&self, old: &ShardEpoch) -> bool {
         self.continuation(old)
             .is_some_and(|shard| lossless_since(&self.topology, shard.id, shard.epoch) <= old.epoch)
     }
@@ -95,7 +95,7 @@ impl Routes {
     }
 
     /// The in-sync replica that a client reads a slot from. This node is preferred in either role, because that saves a hop.
-    pub fn replica(&self, slot: Slot, client: u64) -> Option<NodeId> {
+    pub(crate) fn replica(&self, slot: Slot, client: u64) -> Option<NodeId> {
         let shard = self.topology.owner(slot).filter(|shard| shard.primary.node != self.me)?;
         let mut replicas = shard.unreported().filter(|&node| node != shard.primary.node);
         if shard.unreported().any(|node| node == self.me) {

@@ -58,7 +58,7 @@ struct Group {
 impl Group {
     fn founded() -> Self {
         let mut group = Self::default();
-        group.add(PersistBatch::found(GROUP, joiner(1, Vec::new())), 1);
+        group.add(PersistBatch::found(GROUP, joiner(1, Vec::new()), ClusterVersion::LATEST), 1);
         group
     }
 
@@ -396,7 +396,7 @@ fn messages_of_others_are_refused() {
 #[test]
 fn a_group_whose_members_on_disk_cannot_be_does_not_start() {
     let mut disk = Disk::default();
-    disk.write(PersistBatch::found(GROUP, joiner(1, Vec::new())));
+    disk.write(PersistBatch::found(GROUP, joiner(1, Vec::new()), ClusterVersion::LATEST));
     let entries: [(u64, Vec<u8>); 0] = [];
     let restored = Restored::read(|key| disk.values.get(&key).cloned(), entries).expect("whole");
     let mut restored = restored.expect("not blank");
@@ -614,7 +614,7 @@ fn a_version_beyond_this_build_halts_the_machine_also_after_a_restart() {
 #[test]
 fn a_change_of_a_later_version_stays_out_of_the_log() {
     let mut group = Group::default();
-    group.add(PersistBatch::found_at(GROUP, joiner(1, Vec::new()), ClusterVersion::V1), 1);
+    group.add(PersistBatch::found(GROUP, joiner(1, Vec::new()), ClusterVersion::V1), 1);
     let last = group.at(1).status().last;
     let change = TopologyChange::SetProfile { node: node_id(1), profile: Profile::default() };
     assert_eq!(group.propose(1, vec![change]), Err(ProposeError::Busy));

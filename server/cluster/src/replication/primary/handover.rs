@@ -33,7 +33,6 @@ pub(super) enum Handover {
 
 /// Why a planned failover cannot begin, or what it is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum HandoverBlocker {
     /// The member is a replica, or has not seen its promotion yet.
     #[error("it is not acting as the primary of this shard")]

@@ -98,7 +98,14 @@ struct World {
 impl World {
     fn run(setup: Setup, ms: u64) -> (Ending, Self) {
         let member = |number| {
-            Member::new(Time(0), grant(number), Settings::default(), shard(1, 1, &[1], 0), &mut Vec::new())
+            Member::new(
+                Time(0),
+                grant(number),
+                Settings::default(),
+                shard(1, 1, &[1], 0),
+                None,
+                &mut Vec::new(),
+            )
         };
         let mut world = Self {
             setup,

@@ -21,7 +21,8 @@ fn failed_resyncs_back_off_and_the_next_good_one_succeeds() {
 fn a_pending_handshake_is_repeated_only_after_its_timeout() {
     let attempts_at = |is_pending: bool| {
         let mut out = Vec::new();
-        let mut replica = Member::new(Time(0), grant(2), Settings::default(), shard(1, 1, &[1], 0), &mut out);
+        let mut replica =
+            Member::new(Time(0), grant(2), Settings::default(), shard(1, 1, &[1], 0), None, &mut out);
         let (mut attempts, mut session) = (Vec::new(), None);
         for ms in (0..=2_000).step_by(10) {
             if let Some(session) = session.filter(|_| is_pending) {

@@ -9,7 +9,7 @@ use super::super::{Grant, Node, NodeState, Rejected, Topology};
 
 impl Topology {
     /// The other members of a node's shard that are in sync, active, and neither drained nor being removed.
-    pub fn staying(&self, node: NodeId) -> impl Iterator<Item = Grant> {
+    pub(crate) fn staying(&self, node: NodeId) -> impl Iterator<Item = Grant> {
         let stays = move |other: &Node| {
             let is_leaving = self.is_drained(other) || self.is_being_removed(other.id);
             other.id != node && other.state == NodeState::Active && !is_leaving

@@ -81,7 +81,7 @@ impl Topology {
     }
 
     /// Whether every in-sync member of the shard has restarted or is declared failed.
-    pub fn has_no_live_copy(&self, shard: &Shard) -> bool {
+    pub(crate) fn has_no_live_copy(&self, shard: &Shard) -> bool {
         shard.is_offline() || shard.unreported().all(|node| self.has_failed(node))
     }
 

@@ -116,7 +116,7 @@ impl Edit {
     }
 
     /// The libraries after the edit.
-    pub fn apply(&self, current: &Libraries, conflicts: Conflicts) -> Result<Libraries, Error> {
+    pub(crate) fn apply(&self, current: &Libraries, conflicts: Conflicts) -> Result<Libraries, Error> {
         let check_free = |added: &Libraries, error: fn(String) -> Error| {
             let is_taken = |(name, code): &(&str, _)| match conflicts {
                 Conflicts::Refuse => current.get(name).is_some(),

@@ -270,7 +270,6 @@ impl<W: Write> RdbWriter<W> {
     }
 
     /// The same for keys whose checksum another thread has computed.
-    #[doc(hidden)]
     pub fn put_checksummed(&mut self, db: usize, keys: &[u8], checksum: Crc64) -> io::Result<()> {
         self.put(db, &[])?;
         self.checksum.combine(checksum);

@@ -10,7 +10,7 @@ pub(super) const VERSION: u16 = 10;
 
 impl Libraries {
     /// The libraries as items of an RDB file, uncompressed.
-    pub fn to_rdb(&self) -> Vec<u8> {
+    pub(crate) fn to_rdb(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for (_, code) in self.iter() {
             out.push(opcode::FUNCTION);

@@ -23,7 +23,6 @@ const STAMPED_SINGLE: u8 = 3;
 
 /// Records that readers must see all at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Group<'a> {
     /// The records behind the header.
     pub records: &'a [u8],
@@ -32,7 +31,6 @@ pub struct Group<'a> {
     /// The length of the header.
     pub header_len: usize,
     /// The header's receipts, or nothing.
-    #[doc(hidden)]
     pub receipts: &'a [u8],
     /// Its record can be applied like one outside a group.
     pub(crate) is_single: bool,
@@ -40,7 +38,7 @@ pub struct Group<'a> {
 
 impl<'a> Group<'a> {
     /// The length of the record that begins a group without a note.
-    pub const HEADER_LEN: usize = 14;
+    pub(crate) const HEADER_LEN: usize = 14;
 
     /// Whether the bytes begin with a group's header.
     #[inline]

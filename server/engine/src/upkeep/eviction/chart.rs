@@ -56,7 +56,6 @@ impl Chart {
     }
 
     /// For evicting in the middle of a request, which has used these keys.
-    #[doc(hidden)]
     pub fn spare(&mut self, in_use: Option<Arc<KeysInUse>>) {
         self.in_use = in_use;
     }

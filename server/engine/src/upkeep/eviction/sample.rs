@@ -141,7 +141,6 @@ impl Engine {
     }
 
     /// An estimate of the memory that a volatile policy can free.
-    #[doc(hidden)]
     pub fn expiring_bytes(&self, rng: &mut Rng) -> u64 {
         let mut chart = Chart::default();
         let mut sampled = 0;

@@ -24,7 +24,6 @@ pub struct NameLog {
 
 /// A name in a [`NameLog`].
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Logged<'a> {
     /// A long name lacks its middle.
     pub name: &'a [u8],

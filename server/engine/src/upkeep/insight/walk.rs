@@ -14,7 +14,6 @@ use crate::store::tuning::Uses;
 
 /// A key as a scan sees it.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ScannedKey<'a> {
     /// The whole name.
     pub name: &'a [u8],
@@ -52,7 +51,6 @@ impl Engine {
     }
 
     /// The names of random keys, in at most `bytes` bytes. Waits for slots that slow commands hold.
-    #[doc(hidden)]
     pub fn sample_names(&self, bytes: usize) -> NameLog {
         let mut names = NameLog::new(bytes);
         let mut rng = Rng::new(self.hash().of(b""));
@@ -68,7 +66,6 @@ impl Engine {
     }
 
     /// Visits the next hundred or so keys of a slot, and repeats none. Returns the next cursor, or 0 at the end.
-    #[doc(hidden)]
     pub fn scan_keys(
         &self,
         db: usize,

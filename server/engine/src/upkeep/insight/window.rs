@@ -18,7 +18,6 @@ const MARKS_MAX: usize = 64;
 
 /// Counters that only rise.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Counts {
     /// All hits and misses of the real cache.
     pub reads: u64,
@@ -63,7 +62,6 @@ pub(super) struct Mark {
 
 /// What happened in the period.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Period {
     /// Its length.
     pub milliseconds: u64,

@@ -584,7 +584,7 @@ impl Driver {
         let identity = NodeIdentity { node, storage: identity::storage_id()?, shard: identity::shard_id()? };
         let address = self.shared.members.own_address(None);
         let version = self.shared.views.options.lock().max_version;
-        self.log.found_at(version, &identity, self.process, identity::group_id()?, address)?;
+        self.log.found(version, &identity, self.process, identity::group_id()?, address)?;
         self.identity = identity;
         self.start_over()
     }

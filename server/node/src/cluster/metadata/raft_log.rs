@@ -240,7 +240,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
-    pub fn write(&self, batch: &PersistBatch) -> Result<(), RaftLogError> {
+    pub(crate) fn write(&self, batch: &PersistBatch) -> Result<(), RaftLogError> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -251,18 +251,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
-    pub fn found(
-        &self,
-        identity: &NodeIdentity,
-        process: ProcessId,
-        group: GroupId,
-        address: Address,
-    ) -> Result<(), RaftLogError> {
-        self.found_at(ClusterVersion::LATEST, identity, process, group, address)
-    }
-
-    /// Like [`Self::found`], at a chosen cluster version.
-    pub(crate) fn found_at(
+    pub(crate) fn found(
         &self,
         version: ClusterVersion,
         identity: &NodeIdentity,
@@ -272,7 +261,7 @@ impl RaftLog {
     ) -> Result<(), RaftLogError> {
         let &NodeIdentity { node, storage, shard } = identity;
         let founder = Joiner { id: node, shard, storage, process, address, slots: Vec::new() };
-        let batch = PersistBatch::found_at(group, founder, version);
+        let batch = PersistBatch::found(group, founder, version);
         self.transact(|transaction| {
             {
                 let mut values = transaction.open_table(VALUES)?;
@@ -291,7 +280,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
-    pub fn join(&self, group: GroupId, id: RaftId, topology: &Topology) -> Result<(), RaftLogError> {
+    pub(crate) fn join(&self, group: GroupId, id: RaftId, topology: &Topology) -> Result<(), RaftLogError> {
         self.change_group(topology, &PersistBatch::join(group, id))
     }
 
@@ -339,7 +328,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
-    pub fn set_followed(&self, topology: &Topology) -> Result<(), RaftLogError> {
+    pub(crate) fn set_followed(&self, topology: &Topology) -> Result<(), RaftLogError> {
         self.put(KEY_FOLLOWED, &topology.encode())
     }
 
@@ -347,7 +336,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// If it is not certainly on the disk: the node must stop.
-    pub fn set_pending_join(&self, address: Option<&str>) -> Result<(), RaftLogError> {
+    pub(crate) fn set_pending_join(&self, address: Option<&str>) -> Result<(), RaftLogError> {
         self.transact(|transaction| {
             let mut values = transaction.open_table(VALUES)?;
             match address {
@@ -377,7 +366,7 @@ impl RaftLog {
 
     /// The error for a value that this program would not have written; also for callers that read the values.
     #[must_use]
-    pub fn damaged(&self, what: &str) -> RaftLogError {
+    pub(crate) fn damaged(&self, what: &str) -> RaftLogError {
         RaftLogError::Damaged { path: self.path.clone(), what: what.to_owned() }
     }
 
@@ -473,7 +462,8 @@ mod tests {
     }
 
     fn found(log: &RaftLog) {
-        log.found(&IDENTITY, ProcessId([4; 16]), GroupId([5; 16]), address()).expect("the disk works");
+        log.found(ClusterVersion::LATEST, &IDENTITY, ProcessId([4; 16]), GroupId([5; 16]), address())
+            .expect("the disk works");
     }
 
     /// Runs the machine that the file holds: it assigns a slot, as a node that is alone does.
@@ -559,7 +549,8 @@ mod tests {
 
         let another = NodeIdentity { node: NodeId([8; 20]), ..IDENTITY };
         let log = open(&directory);
-        log.found(&another, ProcessId([4; 16]), GroupId([6; 16]), address()).expect("the disk works");
+        log.found(ClusterVersion::LATEST, &another, ProcessId([4; 16]), GroupId([6; 16]), address())
+            .expect("the disk works");
         drop(log);
         let anew = load(&directory);
         assert_eq!((anew.identity, anew.machine.group(), anew.followed), (another, GroupId([6; 16]), None));

@@ -449,7 +449,7 @@ fn see(core: &Shares) {
             // The previous process may have promised more than the current timeout.
             let timings = view.topology.longest_timings(view.me);
             let settings = Settings { timings, min_insync: core.policy.min_insync, ..Settings::default() };
-            let mut member = Member::from_disk(now(), place.me, settings, shard.clone(), copy, &mut out);
+            let mut member = Member::new(now(), place.me, settings, shard.clone(), copy, &mut out);
             member.set_timings(view.topology.timings());
             core.member = Some((place, member));
             core.note_activity();

@@ -127,7 +127,6 @@ impl RdbKey<'_> {
     }
 
     /// The result of [`Self::validate`] for a node that compresses values, where a string may shrink to almost nothing.
-    #[doc(hidden)]
     pub fn least_compressed(&self, memory: usize) -> usize {
         const COMPRESSED_MIN: usize = 40;
         if self.type_code() == rdb::kind::STRING {
@@ -182,12 +181,12 @@ impl<R: Read> RdbReader<R> {
     }
 
     /// Skips arrays, unknown module data and libraries that are not Lua instead of failing on them.
-    pub fn skip_unsupported(&mut self, skip: bool) {
+    pub(crate) fn skip_unsupported(&mut self, skip: bool) {
         self.skip_unsupported = skip;
     }
 
     /// How many unsupported items were skipped so far.
-    pub fn skipped(&self) -> u64 {
+    pub(crate) fn skipped(&self) -> u64 {
         self.skipped
     }
 
@@ -197,13 +196,11 @@ impl<R: Read> RdbReader<R> {
     }
 
     /// The search definitions of Redis or Valkey that were skipped so far.
-    #[doc(hidden)]
     pub fn foreign_search(&self) -> &ForeignSearch {
         &self.foreign_search
     }
 
     /// The file's version, if it is later than this release knows.
-    #[doc(hidden)]
     pub fn later_version(&self) -> Option<u16> {
         (!self.format.is_known()).then_some(self.format.version())
     }
