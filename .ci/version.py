@@ -15,7 +15,7 @@ SOURCE = r'(?m)^(version = ")([^"]*)'
 # A file, a pattern whose second group has the number, and that group's prefix.
 PLACES = [
     ("Cargo.toml", SOURCE, ""),
-    # Exact, because the crates use each other's `internal` modules.
+    # Exact, because most of what the client uses of proto and tls may change in any release.
     ("Cargo.toml", r'(?m)^(nuthatch-.*\bversion = ")([^"]*)', "="),
     ("Cargo.lock", r'(?m)^(name = "nuthatch-.*"\nversion = ")([^"]*)', ""),
     ("benches/clients/Cargo.lock", r'(?m)^(name = "nuthatch-.*"\nversion = ")([^"]*)', ""),

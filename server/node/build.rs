@@ -2,26 +2,20 @@
 //!
 //! The name is `$NUTHATCH_BUILD`, or else the commit. A debug build is called `debug`, so that a commit does not rebuild it.
 
+use std::env;
 use std::path::Path;
 use std::process::Command;
-use std::{env, fs};
 
 fn main() {
     println!("cargo::rerun-if-env-changed=NUTHATCH_BUILD");
     let build = match env::var("NUTHATCH_BUILD") {
         Ok(name) if !name.is_empty() => name,
         _ if env::var("PROFILE").is_ok_and(|profile| profile == "debug") => "debug".to_owned(),
-        _ => packaged_commit().or_else(checked_out_commit).unwrap_or_else(|| "unknown".to_owned()),
+        _ => checked_out_commit().unwrap_or_else(|| "unknown".to_owned()),
     };
     let is_word = build.chars().all(|c| c.is_ascii_alphanumeric() || "._+-".contains(c));
     assert!(is_word, "NUTHATCH_BUILD may contain only letters, digits and ._+-");
     println!("cargo::rustc-env=NUTHATCH_BUILD_NAME={build}");
-}
-
-/// The commit that `cargo package` recorded.
-fn packaged_commit() -> Option<String> {
-    let info = fs::read_to_string(".cargo_vcs_info.json").ok()?;
-    Some(info.split('"').skip_while(|&word| word != "sha1").nth(2)?.get(..8)?.to_owned())
 }
 
 fn checked_out_commit() -> Option<String> {
