@@ -194,13 +194,13 @@ mod tests {
     #[test]
     fn acl_rules_on_commands_after_version_4_need_a_later_version() {
         let is_gated = |rule: &str| needs_v5(rule) || needs_v6(rule) || needs_v7(rule) || needs_v8(rule);
-        let mut rules = Vec::new();
+        let known = Vec::from_iter(include_str!("version/commands-v4.txt").split_whitespace());
         for top in nuthatch_proto::command_table::commands() {
-            rules.push(format!("+{}", top.name));
-            rules.extend(top.subcommands.iter().map(|sub| format!("+{}|{}", top.name, sub.name)));
+            let subcommands = top.subcommands.iter().map(|sub| format!("{}|{}", top.name, sub.name));
+            for name in subcommands.chain([top.name.to_owned()]) {
+                assert_eq!(is_gated(&format!("+{name}")), !known.contains(&name.as_str()), "{name}");
+            }
         }
-        rules.retain(|rule| !is_gated(rule));
-        assert_eq!(rules.len(), 455, "version 4 knows this many commands; a new one needs a gate");
     }
 
     #[test]
