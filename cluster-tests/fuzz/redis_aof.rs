@@ -23,5 +23,5 @@ fn replay(input: impl BufRead) -> Result<(), String> {
     engine.tune(Tuning { string_max: 1 << 20, ..Tuning::default() });
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
     let mut cx = Context::new(Timestamp(1_000), &NoEffects, &mut stats, &mut rng);
-    aof::replay(&engine, &mut cx, &mut Default::default(), input).map_err(|error| error.to_string())
+    aof::replay(&engine, &mut cx, &mut Default::default(), input, |_| None).map_err(|error| error.to_string())
 }

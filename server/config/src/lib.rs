@@ -100,7 +100,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the arguments of `nuthatch server`, the files they name, and secrets from the environment.
+    /// Reads the program's arguments, the files they name, and secrets from the environment.
     pub fn from_arguments(program: Program, arguments: &[String]) -> Result<Request, ConfigError> {
         let mut errors = Vec::new();
         match Self::load(program, arguments, |name| std::env::var_os(name), &mut errors) {

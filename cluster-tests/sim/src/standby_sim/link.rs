@@ -160,8 +160,8 @@ impl Follower {
         let is_separate = mistake == Some(Mistake::SeparateNote);
         let Ok(()) = self.receiver.receive_with(Time(now), source, &batch, shard, &mut admit, |update| {
             let all =
-                earlier.iter().filter(|(slot, _)| update.continued().contains(slot)).chain(&records).copied();
-            staged.extend(all.clone().filter(|(slot, _)| update.staged().contains(slot)));
+                earlier.iter().filter(|(slot, _)| update.continued.contains(slot)).chain(&records).copied();
+            staged.extend(all.clone().filter(|(slot, _)| update.staged.contains(slot)));
             applied = Vec::from_iter(all.filter(|(slot, _)| update.slots.contains(slot)));
             (note, reset, report.recopies) = (update.note.clone(), update.reset.clone(), update.recopies);
             is_idle = update.is_idle && applied.is_empty();

@@ -56,7 +56,7 @@ impl ShardClock {
     }
 
     /// This node is the primary: its time comes a little nearer to `target_ms` ahead of its wall clock, if it is time for that.
-    pub fn pull_towards(&mut self, now: Time, target_ms: i64) {
+    pub fn pull(&mut self, now: Time, target_ms: i64) {
         self.lowered.get_or_insert_default();
         if now.since(self.pulled) >= PULL_EVERY_MS {
             self.pulled = now;
@@ -86,7 +86,7 @@ mod tests {
             assert_eq!(last, theirs);
             // A primary that looks every 10 ms: its time never stands still for longer than that, nor leaps.
             for later in (10..20_000).step_by(10) {
-                clock.pull_towards(Time(later), 0);
+                clock.pull(Time(later), 0);
                 let now = shown(&clock, later);
                 assert!((last + 9..=last + 11).contains(&now), "{last} then {now}");
                 last = now;

@@ -57,9 +57,9 @@ pub struct Update {
     /// Only times have advanced: the note may be applied without being logged.
     pub is_idle: bool,
     /// The slots whose records the driver holds back, ascending.
-    pub(crate) staged: Vec<Slot>,
+    pub staged: Vec<Slot>,
     /// The slots whose records from this link's earlier batches still count, ascending. Those in `reset` apply now.
-    pub(crate) continued: Vec<Slot>,
+    pub continued: Vec<Slot>,
 }
 
 /// The standby side of all links of one primary. Sources are named by their shard's key.
@@ -352,17 +352,5 @@ fn advance(
         replace_before,
         demotion,
         ..blank
-    }
-}
-
-impl Update {
-    /// The slots whose records the driver holds back, ascending.
-    pub fn staged(&self) -> &[Slot] {
-        &self.staged
-    }
-
-    /// The slots whose records from this link's earlier batches still count, ascending.
-    pub fn continued(&self) -> &[Slot] {
-        &self.continued
     }
 }

@@ -1,6 +1,6 @@
 //! What the cluster agrees on besides members, slots and options: standby roles, drains, imports and more.
 //!
-//! A [`Property`] is a new value, and the functions of `internal::property` read the present ones. Only `codec` knows how they are stored.
+//! A [`Property`] is a new value, and this module's functions read the present ones. Only `codec` knows how they are stored.
 
 pub(crate) mod codec;
 #[cfg(test)]

@@ -56,18 +56,9 @@ fn is(args: Args<'_>, index: usize, word: &str) -> bool {
     args.get(index).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Applies one file to the engine and the libraries, while no other thread runs commands.
+/// Applies one file to the engine and the libraries, while no other thread runs commands. For `rename-command`, `unalias`
+/// returns a renamed command under its original name.
 pub fn replay(
-    engine: &Engine,
-    cx: &mut Context<'_>,
-    libraries: &mut Libraries,
-    input: impl BufRead,
-) -> Result<(), ReplayError> {
-    replay_renamed(engine, cx, libraries, input, |_| None)
-}
-
-/// Like [`replay`], for a server with `rename-command`. `unalias` returns a renamed command under its original name.
-pub fn replay_renamed(
     engine: &Engine,
     cx: &mut Context<'_>,
     libraries: &mut Libraries,

@@ -113,7 +113,7 @@ impl DataClock {
     /// Reduces the error by 0.5 ms per second.
     pub(crate) fn slew(&self) {
         self.update(|tracker| {
-            tracker.pull_towards(Time(clock::lease()), clock::wall_ahead() - self.wall_offset().millis())
+            tracker.pull(Time(clock::lease()), clock::wall_ahead() - self.wall_offset().millis())
         });
     }
 

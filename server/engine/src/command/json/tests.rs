@@ -147,7 +147,7 @@ fn the_files_of_redis_8_8_give_the_documents_that_it_had() {
     ] {
         let mut bench = Bench::new();
         let (engine, mut cx) = bench.parts();
-        aof::replay(engine, &mut cx, &mut Default::default(), file).unwrap();
+        aof::replay(engine, &mut cx, &mut Default::default(), file, |_| None).unwrap();
         bench.check("LLEN expected", ":33");
         for key in 0..33 {
             let mut read = |command| bench.run(&format!("{command} {key}")).parse::<serde_json::Value>().ok();

@@ -93,7 +93,7 @@ fn the_log_of_redis_gives_the_same_bits_as_its_snapshot() {
     let (mut loaded, mut replayed) = (Bench::new(), Bench::new());
     assert_eq!(load(&mut loaded, RDB), Ok(6));
     let (engine, mut cx) = replayed.parts();
-    aof::replay(engine, &mut cx, &mut Libraries::default(), AOF).unwrap();
+    aof::replay(engine, &mut cx, &mut Libraries::default(), AOF, |_| None).unwrap();
     assert_eq!(engine.digest(Timestamp(0)), loaded.engine.digest(Timestamp(0)));
     (1..=500).for_each(|item| loaded.check(&format!("BF.EXISTS scaled {item}"), ":1"));
     loaded.check_all(&[

@@ -287,7 +287,7 @@ fn json_writes_are_sent_so_that_every_dialect_gets_the_same_result() {
             let mut replica = Bench::new();
             let (engine, mut cx) = replica.parts();
             engine.set_source_dialect(dialect);
-            crate::aof::replay(engine, &mut cx, &mut Default::default(), &stream[..]).unwrap();
+            crate::aof::replay(engine, &mut cx, &mut Default::default(), &stream[..], |_| None).unwrap();
             assert_eq!(replica.run("JSON.GET k"), primary.run("JSON.GET k"), "{commands} in {dialect:?}");
         }
     }

@@ -17,7 +17,7 @@ fn log(commands: &[&str]) -> Vec<u8> {
 
 fn replayed(bench: &mut Bench, input: impl BufRead) -> Result<(), String> {
     let (engine, mut cx) = bench.parts();
-    replay(engine, &mut cx, &mut Libraries::default(), input).map_err(|error| error.to_string())
+    replay(engine, &mut cx, &mut Libraries::default(), input, |_| None).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -14,7 +14,7 @@ impl Engine {
 
     /// Visits about `count` keys of a slot from a cursor on, each with the name that TYPE gives it and its bytes. Returns the
     /// next cursor, or 0 at the end. A slot whose gate is shut counts as empty.
-    pub fn scan_all_sizes(
+    pub fn scan_sizes(
         &self,
         db: usize,
         slot: Slot,

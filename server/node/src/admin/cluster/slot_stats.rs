@@ -43,7 +43,7 @@ fn memory(call: &Call<'_>, db: usize, slot: Slot) -> u64 {
     }
     let (mut cursor, mut keys, mut bytes) = (0, 0, 0);
     loop {
-        cursor = engine.scan_all_sizes(db, slot, cursor, KEYS_PER_LOCK, |_, _, size| {
+        cursor = engine.scan_sizes(db, slot, cursor, KEYS_PER_LOCK, |_, _, size| {
             (keys, bytes) = (keys + 1, bytes + size)
         });
         if cursor == 0 {

@@ -77,7 +77,7 @@ impl RedisAof {
             let input = loader.progress.open(path).map_err(|error| failure(path, error))?;
             let (mut stats, mut rng) = (Stats::default(), Rng::new(0));
             let cx = &mut Context::new(loader.now, &NoEffects, &mut stats, &mut rng);
-            match aof::replay_renamed(loader.engine, cx, &mut libraries, input, unalias) {
+            match aof::replay(loader.engine, cx, &mut libraries, input, unalias) {
                 Ok(()) => {}
                 // A crash can tear only the last file.
                 Err(error @ ReplayError::Truncated(offset)) if index + 1 == files.len() => {

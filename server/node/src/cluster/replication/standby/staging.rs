@@ -156,11 +156,11 @@ impl LocalPrimary<'_> {
 
 /// Stages the records that must wait, and puts those of finished replacements before the batch's.
 fn exchange(staged: &mut BTreeMap<Slot, Vec<u8>>, update: &Update, records: Vec<u8>) -> io::Result<Vec<u8>> {
-    staged.retain(|slot, _| update.continued().binary_search(slot).is_ok());
+    staged.retain(|slot, _| update.continued.binary_search(slot).is_ok());
     let mut rest = &records[..];
-    while !rest.is_empty() && !update.staged().is_empty() {
+    while !rest.is_empty() && !update.staged.is_empty() {
         let (slot, len) = next_record(rest)?;
-        if update.staged().binary_search(&slot).is_ok() {
+        if update.staged.binary_search(&slot).is_ok() {
             staged.entry(slot).or_default().extend_from_slice(&rest[..len]);
         }
         rest = &rest[len..];
