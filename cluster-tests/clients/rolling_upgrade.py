@@ -94,6 +94,11 @@ def roll(nodes: list[Node], old: str, new: str, old_version: int, new_version: i
             restart(nodes, node, old)
 
 
+def run_on_files(binary: str, node: Node) -> subprocess.CompletedProcess[str]:
+    command = [binary, "server", *node.mode, "--bind", "127.0.0.1", "--port", str(node.port), "--dir", node.dir]
+    return subprocess.run(command, capture_output=True, text=True, timeout=harness.TIMEOUT, check=False)
+
+
 def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_version: int) -> None:
     refusal = f"the node supports only version {old_version}"
     first = nodes[0]
@@ -106,8 +111,7 @@ def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_ver
         assert refusal in reply, reply
 
     first.stop()
-    command = [old, "server", *first.mode, "--bind", "127.0.0.1", "--port", str(first.port), "--dir", first.dir]
-    refused = subprocess.run(command, capture_output=True, text=True, timeout=harness.TIMEOUT, check=False)
+    refused = run_on_files(old, first)
     assert refused.returncode == 1 and f"has format {version(nodes[1])}" in refused.stderr, refused
 
     shutil.copy(Path(first.dir, "metadata.old"), Path(first.dir, "metadata.redb"))
@@ -118,6 +122,26 @@ def check_old_release_is_shut_out(nodes: list[Node], old: str, new: str, old_ver
     restart(nodes, first, new)
     assert version(first) > old_version
     assert not any("rolled back" in node.log() for node in nodes), "a node reports lost metadata"
+
+
+def check_held_cluster_is_refused(old: str, new: str, held_version: int) -> None:
+    """The new release must leave a member's files as they are, and start on them after a full stop."""
+    nodes = harness.start(old, harness.free_ports(3), replicas=0, options=["--cluster-max-version", str(held_version)])
+    first = nodes[0]
+    if version(first) > held_version:
+        return
+    first.stop()
+    before = {path: path.read_bytes() for path in Path(first.dir).iterdir()}
+    refused = run_on_files(new, first)
+    assert refused.returncode == 1 and "Upgrade all nodes to release" in refused.stderr, refused
+    assert before == {path: path.read_bytes() for path in Path(first.dir).iterdir()}
+    for node in nodes[1:]:
+        node.stop()
+    for node in nodes:
+        node.binary = new
+        node.start()
+    wait("the version rises", lambda: all(version(node) > held_version for node in nodes))
+    print("a held cluster is refused, and starts after a full stop")
 
 
 def main(old: str, new: str) -> None:
@@ -141,6 +165,7 @@ def main(old: str, new: str) -> None:
     if new_version > old_version:
         check_old_release_is_shut_out(nodes, old, new, old_version)
         print("the old release is shut out")
+    check_held_cluster_is_refused(old, new, old_version - 1)
 
 
 if __name__ == "__main__":

@@ -74,18 +74,6 @@ fn members_stay_together_while_their_passwords_differ() {
 }
 
 #[test]
-fn version_1_only_warns() {
-    simulate!();
-    let member = Server::start(SERVER, &["--requirepass", "pw", "--cluster-max-version", "1"]);
-    let early = Server::start(SERVER, &[]);
-    early.meet(&member);
-    eventually("it warns", || member.log().contains("the cluster port is open"));
-    assert_eq!(member.converse(&["AUTH pw", "CONFIG SET cluster-max-version 0"]), ["+OK"; 2]);
-    eventually("the version rises", || early.cluster_info("cluster_version") != "1");
-    assert!(try_meet(&Server::start(SERVER, &[]), &member).contains("joining needs a password"));
-}
-
-#[test]
 fn a_secret_is_introduced_and_replaced_node_by_node() {
     simulate!();
     let nodes: [Server; 2] = shard(&[]);

@@ -114,41 +114,37 @@ fn a_slot_may_take_longer_to_copy_than_a_primary_may_be_silent() {
     assert_eq!(nodes[0].info("sync_full"), "1", "it did not begin anew");
 }
 
-/// Below cluster version 3 slots are sent whole.
 #[test]
 fn large_values_change_while_a_replica_copies_them() {
     simulate!([1, 705_369]);
-    for version in ["0", "2"] {
-        let options =
-            [OPTIONS, &["--cluster-max-version", version, "--replica-copy-max-rate", "500kb"]].concat();
-        let [primary, replica] = join(blank(&options));
-        let text = "v".repeat(500);
-        let write = |numbers: std::ops::Range<usize>, kinds: usize| {
-            let lines = numbers.flat_map(|number| {
-                let lines = [
-                    format!("HSET {{a}}hash {} {text}", number % 700),
-                    format!("RPUSH {{a}}list {text}"),
-                    format!("APPEND {{b}}string {text}"),
-                    format!("SET {{b}}{} {text}", number % 900),
-                    format!("HDEL {{a}}hash {}", number * 7 % 700),
-                    "LPOP {a}list".to_owned(),
-                ];
-                lines.into_iter().take(kinds)
-            });
-            let lines: Vec<String> = lines.collect();
-            primary.run_all(&Vec::from_iter(lines.iter().map(String::as_str)));
-        };
-        write(0..600, 4);
-        replica.ok(&format!("CLUSTER REPLICATE {}", primary.id()));
-        let mut next = 600;
-        eventually("the copy is whole", || {
-            write(next..next + 2, 6);
-            next += 2;
-            is_in_sync(&primary, &replica)
+    let options = [OPTIONS, &["--replica-copy-max-rate", "500kb"]].concat();
+    let [primary, replica] = join(blank(&options));
+    let text = "v".repeat(500);
+    let write = |numbers: std::ops::Range<usize>, kinds: usize| {
+        let lines = numbers.flat_map(|number| {
+            let lines = [
+                format!("HSET {{a}}hash {} {text}", number % 700),
+                format!("RPUSH {{a}}list {text}"),
+                format!("APPEND {{b}}string {text}"),
+                format!("SET {{b}}{} {text}", number % 900),
+                format!("HDEL {{a}}hash {}", number * 7 % 700),
+                "LPOP {a}list".to_owned(),
+            ];
+            lines.into_iter().take(kinds)
         });
-        compare(&primary, &replica);
-        assert_eq!(primary.info("sync_full"), "1", "it did not begin anew");
-    }
+        let lines: Vec<String> = lines.collect();
+        primary.run_all(&Vec::from_iter(lines.iter().map(String::as_str)));
+    };
+    write(0..600, 4);
+    replica.ok(&format!("CLUSTER REPLICATE {}", primary.id()));
+    let mut next = 600;
+    eventually("the copy is whole", || {
+        write(next..next + 2, 6);
+        next += 2;
+        is_in_sync(&primary, &replica)
+    });
+    compare(&primary, &replica);
+    assert_eq!(primary.info("sync_full"), "1", "it did not begin anew");
 }
 
 /// Two values that are longer than any message between nodes: a string, and a hash of many fields.

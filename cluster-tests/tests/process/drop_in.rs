@@ -215,7 +215,7 @@ fn rules_may_name_every_command_and_category_of_the_peers() {
 }
 
 #[test]
-fn a_rule_for_a_missing_command_grants_nothing_and_needs_version_8() {
+fn a_rule_for_a_missing_command_grants_nothing() {
     simulate!();
     let node = Server::standalone(SERVER, &[]);
     let known = names(&node, "COMMAND LIST");
@@ -230,9 +230,6 @@ fn a_rule_for_a_missing_command_grants_nothing_and_needs_version_8() {
     assert!(node.run("ACL LIST").contains("+cluster|flushslot +ts.add -vadd"));
     assert!(node.run("ACL DRYRUN u CLUSTER INFO").contains("no permissions"));
     node.refuses("ACL SETUSER u -json.sett", "Unknown command");
-
-    let [held] = form([Server::start(SERVER, &["--cluster-max-version", "7"])], 1, 0);
-    held.refuses("ACL SETUSER u -vadd", "needs cluster version 8");
 }
 
 #[test]

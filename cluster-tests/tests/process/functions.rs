@@ -218,11 +218,7 @@ fn clients_may_send_the_same_edit_to_every_node() {
 #[test]
 fn a_cluster_states_its_limits() {
     simulate!();
-    let [node] = join(blank(&["--cluster-max-version", "2"]));
-    assert!(send(&node, &["FUNCTION", "LOAD", &library("f", "1")]).contains("needs cluster version 3"));
-    node.ok("FUNCTION FLUSH");
-    node.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version rises", || node.cluster_info("cluster_version") != "2");
+    let [node] = join(blank(&[]));
     let large = library("f", &format!("'{}'", "x".repeat(2 << 20)));
     assert!(send(&node, &["FUNCTION", "LOAD", &large]).contains("the cluster's limit of 524288 bytes"));
     load(&node, "f", "1");

@@ -399,13 +399,3 @@ fn memcached_user_confines_anonymous_clients() {
     client.talk(&[("flush_all", "OK"), ("get item", "END")]);
     assert_eq!(server.run("GET kept"), "1");
 }
-
-#[test]
-fn the_port_needs_cluster_version_6() {
-    simulate!();
-    let nodes = cluster(1, 0, "--cluster-max-version 5");
-    let client = &mut connect(&nodes[0]);
-    assert!(set(client, "k", "x").starts_with("SERVER_ERROR The Memcached port needs cluster version 6"));
-    nodes[0].ok("CONFIG SET cluster-max-version 6");
-    eventually("the version rises", || set(client, "k", "x") == "STORED");
-}

@@ -11,7 +11,6 @@ use nuthatch_proto::resp::{Frame, encode_request};
 
 use crate::proxy::{run, run_all};
 use crate::subcommands::succeed;
-use crate::versions::has_latest_version;
 use crate::{SERVER, blank, join, shard};
 
 /// The slot of `{key}`.
@@ -87,28 +86,12 @@ fn through_a_failover_and_a_migration() {
 }
 
 #[test]
-fn writes_rules_and_imports_wait_for_the_cluster_version() {
+fn a_cluster_imports_them() {
     simulate!();
     let source = Server::standalone(SERVER, &[]);
     write(&source, 1);
-    let [node] = join(blank(&["--cluster-max-version", "3", "--enable-debug-command", "yes"]));
-    let payload = source.connect().ask("DUMP {key}small").unwrap();
-    let restored = node.connect().call(&[&b"RESTORE"[..], b"k", b"0", payload.as_bytes().unwrap()]).unwrap();
-    assert!(restored.as_error().unwrap().contains("version 4"));
-    for line in ["JSON.SET k . 1", "BF.ADD k x", "ACL SETUSER u +@json", "ACL SETUSER u (+bf.add)"] {
-        let reply = node.connect().say(line);
-        assert!(reply.contains("version 4"), "{line}: {reply}");
-    }
-    for rule in ["(+json.numpowby)", "(+sentinel)", "+@all -SENTINEL|failover"] {
-        assert!(node.connect().say(&format!("ACL SETUSER u {rule}")).contains("version 5"), "{rule}");
-    }
-    let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
-    node.ok(&import);
-    node.await_text("INFO replication", "needs cluster version 4");
-
-    node.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version rises", || has_latest_version(&node));
-    node.run(&import);
+    let [node] = join(blank(&["--enable-debug-command", "yes"]));
+    node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port));
     eventually("the import runs", || node.info("import_link_status") == "up");
     write(&source, 2);
     assert_serves(&node, &source.run("DEBUG DIGEST"));

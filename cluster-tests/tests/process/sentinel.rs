@@ -153,14 +153,12 @@ fn an_isolated_member_sends_clients_to_the_next() {
 }
 
 #[test]
-fn a_sharded_cluster_names_a_proxy_port_from_version_4() {
+fn a_sharded_cluster_names_a_proxy_port() {
     simulate!();
-    let node = Server::start_with_listeners(SERVER, &["--cluster-max-version", "3"]);
+    let node = Server::start_with_listeners(SERVER, &[]);
     let mut sentinel = node.connect_sentinel();
     assert!(sentinel.say("SENTINEL MASTERS").starts_with("-LOADING"));
     node.ok("CLUSTER ADDSLOTSRANGE 0 16383");
-    eventually("the remedy is named", || sentinel.say(ADDRESS).contains("proxy-port"));
-    node.ok("CONFIG SET cluster-max-version 0");
     eventually("the port is published", || primary_port(&mut sentinel) == Some(node.proxy_address().port()));
     assert_eq!(sentinel.say("SENTINEL REPLICAS mymaster"), "*0");
     assert!(sentinel.say("SENTINEL FAILOVER mymaster").contains("CLUSTER FAILOVER"));

@@ -154,29 +154,10 @@ fn the_token_of_a_write_that_a_promotion_lost_fails_on_both_sides() {
 }
 
 #[test]
-fn tokens_pass_between_cluster_versions_4_and_5() {
-    simulate!();
-    let east = cluster(&["--cluster-max-version", "4"]);
-    let west = cluster(&[]);
-    follow(&west, &east);
-    let old = write(&east, "OFF", "old");
-    standby("switchover", &west);
-    assert_reads(&west, &old, "old");
-    let new = write(&west, "OFF", "new");
-    assert_eq!([&old, &new].map(|token| token.matches('_').count()), [1, 2]);
-    standby("switchover", &east);
-    assert_reads(&east, &new, "new");
-    east.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version rises", || east.cluster_info("cluster_version") != "4");
-    assert_reads(&east, &old, "new");
-    assert_reads(&east, &new, "new");
-}
-
-#[test]
-fn a_token_outlives_a_round_trip_through_cluster_version_4() {
+fn a_token_outlives_a_round_trip() {
     simulate!();
     let east = cluster(&[]);
-    let west = cluster(&["--cluster-max-version", "4"]);
+    let west = cluster(&[]);
     follow(&west, &east);
     let token = write(&east, "OFF", "kept");
     for node in [&west, &east] {

@@ -223,14 +223,6 @@ fn requirepass_is_per_node_until_the_default_user_is_shared() {
 }
 
 #[test]
-fn shared_users_need_version_2() {
-    simulate!();
-    let node = Server::start(SERVER, &["--cluster-max-version", "1", "--user app on >sesame"]);
-    node.refuses("ACL SETUSER app off", "version 2");
-    log_in(&node, "app");
-}
-
-#[test]
 fn users_survive_a_forced_recovery() {
     simulate!();
     let [mut survivor, second, third] = join(blank(&[]));

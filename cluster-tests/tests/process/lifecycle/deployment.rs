@@ -21,9 +21,6 @@ use super::{memory, pick, setting};
 /// By how many seconds a machine's clock may be ahead.
 pub(super) const CLOCK_ERRORS: [i64; 6] = [0, -90, 90, -7200, 7200, 30 * 86_400];
 
-/// Low enough that a run covers the older protocols, and that its upgrade always raises the version.
-const HELD_CLUSTER_VERSION: &str = "4";
-
 pub(super) struct Node {
     pub(super) server: Server,
     pub(super) machine: Machine,
@@ -95,7 +92,7 @@ impl Deployment {
         let mut nodes = Vec::new();
         for index in 0..count {
             // The founders set the cluster version.
-            let is_old = (rng.below(2) == 0 || index < this.shards.len()) && this.is_upgrading();
+            let is_old = (rng.below(2) == 0 || index < this.shards.len()) && this.has(Mixed);
             let seed = nodes.first().filter(|_| !this.has(Sharded));
             nodes.push(this.start_node(pick(rng, clock_errors), is_old, seed));
         }
@@ -115,7 +112,7 @@ impl Deployment {
             vec![("io-threads", "3"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
         options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
         options.extend(self.persistence());
-        let has_preset = self.has(Sharded) && self.has(Full) && !self.has(Held);
+        let has_preset = self.has(Sharded) && self.has(Full);
         // In real time, a busy machine must cause no failover or timeout that the step does not expect.
         let can_starve = self.is_cluster() && !simulation::is_active();
         let conditional = [
@@ -150,10 +147,6 @@ impl Deployment {
 
     pub(super) fn is_cluster(&self) -> bool {
         self.has(Sharded) || self.has(Single)
-    }
-
-    fn is_upgrading(&self) -> bool {
-        self.has(Mixed) || self.has(Held)
     }
 
     /// Starts a server on a new machine. It joins or replicates `seed`.
@@ -204,15 +197,9 @@ impl Deployment {
             let count = if self.is_cluster() { ports.len() } else { 1 };
             options.extend(ports[..count].iter().map(|&(name, port)| (name, port.to_string())));
         }
-        let is_held = node.is_old && self.has(Held);
-        if is_held {
-            options.insert("cluster-max-version", HELD_CLUSTER_VERSION.to_owned());
-        }
         options.entry("memory-limit").or_insert(memory::process_limit(self, 1).to_string());
-        if !is_held {
-            options.insert("memcached-port", node.endpoint.memcached_port.to_string());
-        }
-        if self.has(Closes) && !is_held {
+        options.insert("memcached-port", node.endpoint.memcached_port.to_string());
+        if self.has(Closes) {
             options.insert("proxy-uncertain", "close".to_owned());
         }
         options.extend(seed.map(|seed| match self.is_cluster() {
@@ -263,7 +250,7 @@ impl Deployment {
     /// Waits until every shard takes writes with all its members and no file is being written, and notes the roles.
     pub(super) fn settle(&mut self) {
         if self.nodes.iter().all(|node| !node.is_old) {
-            self.features.retain(|feature| !matches!(feature, Mixed | Held));
+            self.features.remove(&Mixed);
         }
         wait_for(|| self.find_roles()).unwrap_or_else(|problem| panic!("no recovery: {problem}"));
         for Node { server, machine, .. } in self.primaries().into_iter().map(|index| &self.nodes[index]) {

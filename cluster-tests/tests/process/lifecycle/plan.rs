@@ -39,11 +39,9 @@ pub(super) enum Feature {
     Standby,
     /// Some nodes run the last release, until they are upgraded.
     Mixed,
-    /// Without a binary of that release, they are held at an old cluster version.
-    Held,
     /// `proxy-uncertain close`.
     Closes,
-    /// A proxy-only node, once the cluster version allows it.
+    /// A proxy-only node.
     Sidecar,
     /// `value-compression yes`.
     Compressed,
@@ -51,9 +49,9 @@ pub(super) enum Feature {
     Limited,
 }
 
-const FEATURES: [Feature; 20] = [
+const FEATURES: [Feature; 19] = [
     Lone, Pair, Sharded, Single, Async, Insync, Log, Saves, Full, Quotas, Tls, Large, Functions, Standby,
-    Mixed, Held, Closes, Sidecar, Compressed, Limited,
+    Mixed, Closes, Sidecar, Compressed, Limited,
 ];
 
 pub(super) type Features = BTreeSet<Feature>;
@@ -103,8 +101,8 @@ impl Plan {
         // Last, so that they follow any upgrade.
         steps.extend([pause_sidecar, lose_primary, stop_cluster].into_iter().filter(applies));
 
-        if setting("OLD_BINARY").is_none() && features.remove(&Mixed) && is_cluster {
-            features.insert(Held);
+        if setting("OLD_BINARY").is_none() {
+            features.remove(&Mixed);
         }
         Self { features, steps }
     }
@@ -126,7 +124,7 @@ impl Coverage {
     /// The steps and features that no seed has.
     pub(super) fn missing(&self) -> Vec<String> {
         let (steps, mut features): (BTreeSet<_>, Features) = self.0.keys().copied().unzip();
-        features.insert(if setting("OLD_BINARY").is_some() { Held } else { Mixed });
+        features.extend(setting("OLD_BINARY").is_none().then_some(Mixed));
         let steps = STEPS.iter().map(|step| step.name).filter(|name| !steps.contains(name));
         let features = FEATURES.iter().filter(|feature| !features.contains(feature));
         steps.map(str::to_owned).chain(features.map(|feature| format!("{feature:?}"))).collect()

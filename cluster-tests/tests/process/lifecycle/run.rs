@@ -76,18 +76,17 @@ impl Run {
         let begun = Instant::now();
         self.steps_taken += 1;
         println!("{}", step.name);
-        let is_held = self.deployment.has(Feature::Held);
-        self.allowance = Allowance { is_held, ..Allowance::default() };
-        let is_current = self.deployment.is_cluster() && !is_held;
-        if is_current && self.deployment.has(Feature::Sidecar) {
+        self.allowance = Allowance::default();
+        let is_cluster = self.deployment.is_cluster();
+        if is_cluster && self.deployment.has(Feature::Sidecar) {
             self.sidecar.get_or_insert_with(|| self.deployment.start_sidecar());
         }
-        let shared = is_current.then(|| Shared::change(&self.deployment, self.steps_taken()));
+        let shared = is_cluster.then(|| Shared::change(&self.deployment, self.steps_taken()));
         memory::fill(&self.deployment, self.rng.next_u64());
         let evictions = memory::evictions(&self.deployment);
-        let search = (!is_held).then(|| SearchLoad::start(&self.deployment, self.steps_taken()));
+        let search = SearchLoad::start(&self.deployment, self.steps_taken());
         self.load = Some(Load::start(&self.deployment, self.steps_taken(), &mut self.rng));
-        let memcached = (!is_held).then(|| MemcachedLoad::start(&self.deployment, self.steps_taken()));
+        let memcached = MemcachedLoad::start(&self.deployment, self.steps_taken());
         // A standby that has missed the replacement of all nodes needs `follow` with a new address.
         let needs_standby = step.needs == [Feature::Standby] || step.name == "replace_nodes";
         if self.standby.is_some() && !needs_standby && self.rng.below(6) == 0 {
@@ -98,21 +97,17 @@ impl Run {
         self.deployment.settle();
         let replaced =
             self.failed_primary.take().filter(|index| !self.deployment.primaries().contains(index));
-        if let Some(index) = replaced.filter(|_| is_current && self.deployment.has(Feature::Insync)) {
+        if let Some(index) = replaced.filter(|_| is_cluster && self.deployment.has(Feature::Insync)) {
             self.note("hidden from the other proxy ports");
             self.allowance.only_entry = Some(self.server(index).port);
         }
-        self.allowance.closes_if_uncertain = is_current && self.deployment.has(Feature::Closes);
+        self.allowance.closes_if_uncertain = is_cluster && self.deployment.has(Feature::Closes);
         let mut load = self.load.take().expect("it was started");
         load.finish(&self.deployment, &self.allowance);
         // `proxy-uncertain` applies only to the proxy port.
         self.allowance.closes_if_uncertain = false;
-        if let Some(memcached) = memcached {
-            memcached.finish(&self.deployment, &self.allowance);
-        }
-        if let Some(search) = search {
-            search.finish(&self.deployment, &self.allowance);
-        }
+        memcached.finish(&self.deployment, &self.allowance);
+        search.finish(&self.deployment, &self.allowance);
         if !self.allowance.loses_writes {
             memory::check_evictions(&self.deployment, &evictions);
         }
@@ -120,7 +115,7 @@ impl Run {
         if let Some(mut shared) = shared {
             shared.check(&self.deployment, self.sidecar.as_ref());
         }
-        if is_current && !self.deployment.has(Feature::Mixed) {
+        if is_cluster && !self.deployment.has(Feature::Mixed) {
             super::replicas::check_order(&self.deployment, self.steps_taken());
             super::requests::check_long_replies(&self.deployment);
         }
@@ -130,10 +125,6 @@ impl Run {
 
     fn without_standby(&mut self, step: &Step) {
         self.note("the standby is down");
-        if self.deployment.has(Feature::Held) {
-            // Below cluster version 5, a source cannot always prove that it has lost nothing.
-            self.standby().may_lose = self.deployment.shards.len();
-        }
         self.standby().node.server.kill();
         (step.run)(self);
         self.standby().node.server.restart();

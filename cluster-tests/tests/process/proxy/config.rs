@@ -207,16 +207,3 @@ fn users_change_as_on_one_server() {
         run_all(&mut nodes[1 - n % 2].connect_proxy(), &format!("AUTH app {n}"));
     }
 }
-
-#[test]
-fn nothing_is_stored_before_cluster_version_5() {
-    simulate!();
-    let nodes = two_shards(&["--cluster-max-version", "4"]);
-    assert_eq!(
-        run(&mut nodes[0].connect_proxy(), &format!("CONFIG SET timeout 700; {LOAD}")),
-        format!("OK; {SHA}")
-    );
-    assert!(nodes.iter().all(|node| knows(node, SHA) && value(node, "timeout") == "700"));
-    assert_eq!(nodes[0].find_info("shared_option_timeout"), None);
-    nodes[0].refuses("CLUSTER UNSET timeout", "version 5");
-}

@@ -172,17 +172,15 @@ fn after_a_long_pause_it_rejoins_and_disconnects_only_subscribers() {
 }
 
 #[test]
-fn it_waits_for_a_cluster_of_version_5_and_never_founds_one() {
+fn it_waits_for_a_cluster_and_never_founds_one() {
     simulate!();
-    let mut seeds = [Server::stopped(Kind::Node, SERVER, &["--cluster-max-version", "4"])];
+    let mut seeds = [Server::stopped(Kind::Node, SERVER, &[])];
     let entry = Server::proxy_only(SERVER, &seeds, &["--cluster-layout", "single", "--proxy-timeout", "100"]);
     await_join_error(&entry, "connection refused");
     assert!(run(&mut entry.connect_proxy(), "SET a 1").starts_with("LOADING"));
     entry.refuses("CLUSTER ADDSLOTSRANGE 0 16383", "proxy-only");
     let seed = &mut seeds[0];
     seed.restart();
-    await_join_error(&entry, "needs cluster version 5");
-    seed.ok("CONFIG SET cluster-max-version 0");
     await_join_error(&entry, "has not formed");
 
     // Clients that came early must not escape a password that only the cluster knows.

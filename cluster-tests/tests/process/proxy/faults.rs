@@ -126,11 +126,9 @@ fn a_client_that_blocks_or_stops_reading_delays_nobody() {
 }
 
 #[test]
-fn a_link_needs_the_member_key_and_cluster_version_4() {
+fn a_link_needs_the_member_key() {
     simulate!();
-    let nodes = two_shards(&["--cluster-max-version", "3"]);
-    assert!(run(&mut nodes[0].connect_proxy(), "GET a").contains("needs cluster version 4"));
-
+    let nodes = two_shards(&[]);
     let id = |node: &Server| node.id().parse::<NodeId>().unwrap().0.to_vec().into();
     let credentials = Some(Default::default());
     let hello = Hello { from: id(&nodes[1]), to: id(&nodes[0]), credentials, ..Hello::default() };

@@ -83,7 +83,7 @@ fn a_connection_has_one_order_across_shards() {
 }
 
 #[test]
-fn a_large_message_is_delivered_or_refused() {
+fn a_large_message_is_delivered() {
     simulate!();
     let large = "x".repeat(17 << 20);
     let unlimited = ["--client-output-buffer-limit", "pubsub 0 0 0"];
@@ -99,7 +99,4 @@ fn a_large_message_is_delivered_or_refused() {
     check(&nodes[1], &nodes[2]);
     let nodes = two_shards(&unlimited);
     check(&nodes[0], &nodes[1]);
-    let nodes = two_shards(&["--cluster-max-version", "4"]);
-    let reply = nodes[0].connect_proxy().call(&["PUBLISH", "news", &large]).unwrap();
-    assert!(reply.as_error().is_some_and(|error| error.contains("cluster version 5")));
 }

@@ -120,26 +120,10 @@ fn an_alias_gives_no_access_to_another_users_index() {
 }
 
 #[test]
-fn a_cluster_takes_edits_from_version_7_on_and_loses_no_concurrent_one() {
+fn a_cluster_loses_no_concurrent_edit() {
     simulate!();
-    let mut nodes =
-        start(Shape::Sharded { shards: 2, replicas: 1 }, &[PATIENT, ["--cluster-max-version", "6"]].concat());
+    let mut nodes = start(Shape::Sharded { shards: 2, replicas: 1 }, &PATIENT);
     let proxy = &mut nodes[2].connect_proxy();
-    let refused = "-ERR This needs cluster version 7";
-    check(
-        proxy,
-        &[
-            (CREATE, "OK"),
-            ("FT.ALIASADD a i", refused),
-            ("FT.ALTER i SCHEMA ADD x TAG", refused),
-            ("FT.DROPINDEX i", "OK"),
-        ],
-    );
-    nodes[0].refuses("ACL SETUSER u -ft.alter", "version 7");
-    for node in nodes.iter() {
-        node.ok("CONFIG SET cluster-max-version 0");
-    }
-    eventually("the version rises", || nodes.iter().all(|node| node.cluster_info("cluster_version") != "6"));
     edit(proxy);
     thread::scope(|scope| {
         for (number, node) in nodes.iter().cycle().take(6).enumerate() {
@@ -151,7 +135,6 @@ fn a_cluster_takes_edits_from_version_7_on_and_loses_no_concurrent_one() {
 
     nodes.fail_over(2);
     nodes[0].kill();
-    nodes[0].set_options(&PATIENT);
     nodes[0].restart();
     nodes.settle();
     await_found(&nodes[0]);

@@ -8,7 +8,6 @@ use super::region::Region;
 use super::{RECOPIES, one_node, repeat};
 use crate::SERVER;
 use crate::subcommands::nuthatch;
-use crate::versions::has_latest_version;
 
 const LOST: &str = "standby_lost_slots";
 const SAVES: &[&str] = &["--save", "3600 1"];
@@ -160,17 +159,11 @@ fn a_replica_saves_the_writes_that_its_primary_has_lost() {
 fn an_import_keeps_its_keys_when_the_source_restarts_empty() {
     simulate!();
     let mut source = Server::standalone(SERVER, &["--repl-diskless-sync-delay", "0"]);
-    let mut node = one_node(&["--appendonly", "yes", "--cluster-max-version", "4"]).nodes.remove(0);
+    let mut node = one_node(&["--appendonly", "yes"]).nodes.remove(0);
     let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
     source.ok("SET key value");
     node.ok(&import);
     eventually("the import follows", || node.info("import_link_status") == "up");
-    let index = || node.cluster_info("cluster_metadata_applied").parse::<u64>().unwrap();
-    let before = index();
-    node.ok("CONFIG SET cluster-max-version 0");
-    eventually("the version and the source's history are committed", || {
-        has_latest_version(&node) && index() >= before + 2
-    });
     assert!(node.run(&import).starts_with("OK Already"));
     source.restart();
     let is_halted = |node: &Server| {

@@ -136,15 +136,11 @@ fn a_login_selects_the_database_of_its_user() {
 }
 
 #[test]
-fn a_cluster_shares_both_from_version_4() {
+fn a_cluster_shares_both() {
     simulate!();
-    let options = ["--cluster-databases", "2", "--cluster-max-version", "3"];
+    let options = ["--cluster-databases", "2"];
     let nodes = join([(); 2].map(|()| Server::start_with_listeners(SERVER, &options)));
     let create = format!("ACL SETUSER app on >sesame {RULES}");
-    for line in [&create, "CONFIG SET user-database 'app 0'"] {
-        assert!(nodes[0].connect().say(line).contains("version 4"), "{line}");
-    }
-    nodes.iter().for_each(|node| node.ok("CONFIG SET cluster-max-version 0"));
     nodes[0].run_after(&["SELECT is not allowed"], "SELECT 1");
     nodes[0].run_all(&["CONFIG SET user-database 'app 1'"]);
     nodes[0].ok(&create);

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_harness::{Kind, Server, eventually, free_port, lock_released_ports, wait_for};
 use nuthatch_proto::resp::Frame;
 use parking_lot::{Mutex, MutexGuard};
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use crate::subcommands::succeed;
 use crate::{SERVER, blank, copy_directory, memcached};
 
-const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/released");
+pub(super) const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster-tests/released");
 const LOGGED: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
 const SINGLE: &[&str] = &["--cluster-layout", "single", "--cluster-durability", "insync"];
 
@@ -22,10 +23,10 @@ const READS: &str = "DBSIZE, GET text, PEXPIRETIME text, GET number, LRANGE list
     XRANGE events - +, XPENDING events g, SELECT 9, GET other";
 
 /// The stored metadata names these ports.
-const PORTS: [u16; 3] = [17_601, 17_602, 17_603];
+pub(super) const PORTS: [u16; 3] = [17_601, 17_602, 17_603];
 
 /// One cluster runs at a time. The tests of this process queue without a timeout.
-fn lock_ports() -> (TcpListener, MutexGuard<'static, ()>) {
+pub(super) fn lock_ports() -> (TcpListener, MutexGuard<'static, ()>) {
     static QUEUE: Mutex<()> = Mutex::new(());
     let turn = QUEUE.lock();
     (lock_released_ports(), turn)
@@ -135,17 +136,20 @@ fn a_cluster_keeps_its_ids_slots_and_settings() {
 }
 
 #[test]
-fn metadata_keeps_its_cluster_version() {
+fn a_cluster_starts_without_one_member_and_takes_it_back() {
     simulate!();
     let _lock = lock_ports();
-    for (release, version) in [("b08a6498", "7"), ("eddf4a56", "8")] {
-        let fixture = Path::new(RELEASES).join(release).join("cluster");
-        // The version cannot rise under this limit, so it must come from the files.
-        let nodes = start_cluster(&fixture, PORTS, &["--cluster-max-version", "6"]);
-        assert_eq!(routed(&nodes, "SET a 1"), "OK");
-        for node in &nodes {
-            assert_eq!(node.cluster_info("cluster_version"), version);
-        }
+    let has_oldest =
+        |node: &Server| node.cluster_info("cluster_version") == ClusterVersion::OLDEST.to_string();
+    for (fixture, _) in fixtures("cluster") {
+        // No member can confirm a version under this limit.
+        let options = ["--cluster-max-version", "1", "--cluster-require-full-coverage", "no"];
+        let mut nodes = Vec::from(start_cluster(&fixture, [PORTS[1], PORTS[2]], &options));
+        assert_eq!(["SET a 1", "SET c 1"].map(|line| routed(&nodes, line)), ["OK"; 2], "{fixture:?}");
+        assert!(nodes.iter().all(has_oldest), "{fixture:?}");
+        nodes.extend(start_cluster(&fixture, [PORTS[0]], &options));
+        assert_eq!(routed(&nodes, "SET b 1"), "OK", "{fixture:?}");
+        assert!(has_oldest(&nodes[2]), "{fixture:?}");
     }
 }
 

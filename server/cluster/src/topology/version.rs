@@ -39,7 +39,11 @@ impl ClusterVersion {
     /// Adds what a replica has yet to apply to its acknowledgements, and the call with which it orders messages behind writes.
     /// Of two nodes, the replica is sure to pass its vote to the primary. ACL rules may name commands that only a peer has.
     pub const V8: Self = Self(8);
-    /// The highest version that this build supports. It supports all lower ones too.
+    /// The lowest version at which this build runs a cluster: that of the previous release. It opens the files of all lower ones.
+    pub const OLDEST: Self = Self::V8;
+    /// The first release of [`Self::OLDEST`].
+    pub const OLDEST_RELEASE: &str = "0.1.7";
+    /// The highest version that this build supports.
     pub const LATEST: Self = Self::V8;
 
     /// The version in a message, where a missing one means [`Self::V1`].
@@ -66,6 +70,13 @@ impl TopologyChange {
         let to = processes.clone().map(supported).min()??;
         (to > topology.version && topology.departing.is_empty())
             .then(|| Self::RaiseVersion { to, supporters: processes.collect() })
+    }
+
+    /// The change that raises a version from old files to [`ClusterVersion::OLDEST`]. It waits for no member, because one that is
+    /// down can return only with a release that has this version.
+    pub fn oldest_version(topology: &Topology) -> Self {
+        let supporters = topology.all_nodes().map(|node| node.process).collect();
+        Self::RaiseVersion { to: ClusterVersion::OLDEST, supporters }
     }
 
     /// The cluster version from which this change may enter the log.

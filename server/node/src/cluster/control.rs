@@ -24,7 +24,7 @@ pub(crate) mod settings;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -33,6 +33,7 @@ use nuthatch_cluster::metadata::Machine;
 use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{ClusterVersion, ProcessId, Topology};
 use nuthatch_engine::Engine;
+use nuthatch_proto::ids::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
@@ -45,9 +46,9 @@ use super::metadata::propose::Proposer;
 use super::metadata::raft::EVENTS_MAX;
 use super::metadata::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
 use super::metadata::{
-    Event, MemberOptions, Members, Rules, Shared, View, Views, broadcast, duplicates, follow, gates, health,
-    identity, import_marks, layout, majority, placement, presence, proxy_only, reattach, register, rollback,
-    seeds, upgrade,
+    Event, MemberOptions, Members, Rules, Shared, View, Views, broadcast, duplicates, floor, follow, gates,
+    health, identity, import_marks, layout, majority, placement, presence, proxy_only, reattach, register,
+    rollback, seeds, upgrade,
 };
 use super::replication;
 use super::shard::Replication;
@@ -105,6 +106,9 @@ pub enum ControlError {
     /// What the file holds.
     #[error("cannot use this node's cluster metadata: {0}")]
     Start(Fatal),
+    /// A member runs a release from which no rolling upgrade starts.
+    #[error("{0}. No file was changed")]
+    OlderPeer(#[from] floor::OlderPeer),
     /// A seed's address.
     #[error("join: '{0}' is not an address; use host:port with the client port")]
     Seed(String),
@@ -141,6 +145,14 @@ pub(crate) fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let announce = Announced::new(options.announce, bound_host(&options.sockets));
     let process = identity::process_id()?;
     let is_proxy_only = options.member.is_proxy_only;
+    let runtime =
+        Builder::new_multi_thread().worker_threads(1).thread_name("nuthatch-rpc").enable_all().build()?;
+    let peers = Arc::new(Peers::new(Arc::clone(&options.tls), options.source));
+    peers.credentials.set_options(AuthOptions { secret: options.secret, ..options.auth });
+    if !is_proxy_only && let Some((me, topology)) = read_old_topology(&options.directory) {
+        peers.credentials.set_membership(&topology, false);
+        runtime.block_on(floor::check_members(&peers, &topology, me))?;
+    }
     let log = if is_proxy_only { RaftLog::in_memory()? } else { RaftLog::open(&options.directory)? };
     let stored = load_or_found(&log, process, &announce, options.member.max_version)?;
     let identity = stored.identity;
@@ -150,10 +162,6 @@ pub(crate) fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let topology =
         driver::newest(&machine, followed.as_ref()).ok_or_else(|| log.damaged("the topology is missing"))?;
 
-    let runtime =
-        Builder::new_multi_thread().worker_threads(1).thread_name("nuthatch-rpc").enable_all().build()?;
-    let peers = Arc::new(Peers::new(Arc::clone(&options.tls), options.source));
-    peers.credentials.set_options(AuthOptions { secret: options.secret, ..options.auth });
     peers.credentials.set_membership(&topology, is_proxy_only);
     let (sender, events) = tokio::sync::mpsc::channel(EVENTS_MAX);
     let (mut replication, replication_events) = Replication::new();
@@ -201,6 +209,15 @@ pub(crate) fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let serve_port = port.serve(Arc::clone(&shared));
     let copies = replication::driver::start(Arc::clone(&shared), held, serve_port, replication_events)?;
     Ok(Control { handle: MetadataHandle::new(&shared), thread, copies, runtime, stored })
+}
+
+/// This node and its cluster, if its file is below the oldest version. The file stays as it is, for the release that wrote it.
+fn read_old_topology(directory: &Path) -> Option<(NodeId, Arc<Topology>)> {
+    let copy = RaftLog::copy_if_old(directory)?;
+    let stored = copy.load().ok()??;
+    let me = stored.identity.node;
+    let (machine, followed) = driver::restore(&copy, stored).ok()?;
+    Some((me, driver::newest(&machine, followed.as_ref())?))
 }
 
 fn load_or_found(
@@ -271,6 +288,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(rollback::compare_with_leaders(Arc::clone(&shared.members)).boxed());
     runtime.spawn(presence::look(Arc::clone(&shared.members)).boxed());
     runtime.spawn(majority::log_losses(Arc::clone(&shared.members)).boxed());
+    runtime.spawn(floor::raise(Arc::clone(shared)).boxed());
     runtime.spawn(upgrade::raise_version(Arc::clone(shared)).boxed());
     runtime.spawn(placement::publish_profile(Arc::clone(&shared.proposer)).boxed());
     runtime.spawn(placement::spread_replicas(Arc::clone(shared)).boxed());
@@ -361,7 +379,7 @@ mod tests {
     use nuthatch_cluster::replication::durability::Policy;
     use nuthatch_cluster::topology::{Role, SlotRange, TopologyChange};
     use nuthatch_engine::EngineOptions;
-    use nuthatch_proto::ids::{LogIndex, NodeId};
+    use nuthatch_proto::ids::LogIndex;
     use tempfile::TempDir;
 
     use super::*;

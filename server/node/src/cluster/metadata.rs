@@ -8,6 +8,7 @@ pub(crate) mod broadcast;
 mod discovery;
 pub(crate) mod driver;
 pub(crate) mod duplicates;
+pub(crate) mod floor;
 pub(crate) mod follow;
 mod forwarding;
 mod founding;

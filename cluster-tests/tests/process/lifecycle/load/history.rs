@@ -24,8 +24,6 @@ pub(crate) enum Disruption {
 #[derive(Debug, Default)]
 pub(crate) struct Allowance {
     pub(crate) disruption: Disruption,
-    /// Whether the step began while the cluster was held at an old version.
-    pub(crate) is_held: bool,
     /// Whether each key may lose one run of acknowledged writes.
     pub(crate) loses_writes: bool,
     /// Whether a write may be lost that was read, but not yet stored and acknowledged.
@@ -142,21 +140,18 @@ impl History {
             expect_none("entries were read and then lost", &Vec::from_iter(undone))?;
             self.check_order(Sink::Queue, jobs)?;
         }
-        // Below cluster version 5, an entry node that shuts down cannot cancel a blocked pop.
-        let is_old_proxy = is_proxied && allowance.is_held;
-        let drops_replies =
-            allowance.disruption >= if is_old_proxy { Disruption::Shutdown } else { Disruption::Crash };
+        let drops_replies = allowance.disruption >= Disruption::Crash;
         if !drops_replies || lost_jobs.len() > self.unanswered_pops {
             expect_none("no worker got the jobs", &lost_jobs)?;
         }
 
         // The proxy port hides planned changes from the clients that stay connected.
         let is_hidden =
-            is_proxied && !is_old_proxy && allowance.disruption < Disruption::Crash && self.errors.is_empty();
+            is_proxied && allowance.disruption < Disruption::Crash && self.errors.is_empty();
         let was_disconnected = allowance.disconnects_subscribers && !self.errors.is_empty();
         let is_calm = (allowance.disruption == Disruption::None && !was_disconnected) || is_hidden;
         let mut messages = messages.clone();
-        if is_old_proxy || !is_calm {
+        if !is_calm {
             messages.sort_unstable();
         }
         self.check_order(Sink::Channel, &messages)?;

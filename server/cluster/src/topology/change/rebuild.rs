@@ -79,7 +79,7 @@ impl Topology {
         let mut next = Self {
             group,
             generation: self.generation.saturating_add(1),
-            version: self.version.max(ClusterVersion::V2),
+            version: self.version.max(ClusterVersion::OLDEST),
             changed: index,
             ..self.advanced(index)
         };

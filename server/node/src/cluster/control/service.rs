@@ -171,6 +171,8 @@ impl Cluster for Service {
             known_nodes: u32::try_from(view.topology.nodes().len()).unwrap_or(u32::MAX),
             will_join: self.shared.membership.will_join(),
             replication_offset: self.shared.replication.offset().0,
+            min_version: Some(ClusterVersion::OLDEST.0),
+            version: Some(view.topology.version().0),
             max_version: Some(max_version.0),
             process: view.process.0.to_vec().into(),
             generation: view.topology.generation(),
@@ -397,7 +399,7 @@ impl Service {
 
     /// Refuses a caller whose release is too old for this cluster. The text is for the caller's operator.
     fn check_version(&self, supported: ClusterVersion) -> Result<(), String> {
-        let current = self.shared.view().topology.version();
+        let current = self.shared.view().topology.version().max(ClusterVersion::OLDEST);
         if supported >= current {
             return Ok(());
         }

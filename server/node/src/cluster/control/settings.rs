@@ -5,6 +5,7 @@
 use std::net::TcpListener;
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use nuthatch_cluster::mutation::Mutation;
@@ -93,11 +94,21 @@ pub(crate) fn member_options(config: &Config) -> MemberOptions {
         machine: Some(config.value(MACHINE)).filter(|name| !name.is_empty()),
         replicas: cluster.replicas,
         is_proxy_only: settings.service.proxy.only,
-        max_version: match cluster.max_version {
-            0 => ClusterVersion::LATEST,
-            limit => ClusterVersion(limit).min(ClusterVersion::LATEST),
-        },
+        max_version: max_version(cluster.max_version),
     }
+}
+
+fn max_version(limit: u32) -> ClusterVersion {
+    static LAST_LIMIT: AtomicU32 = AtomicU32::new(0);
+    let is_new = LAST_LIMIT.swap(limit, Ordering::Relaxed) != limit;
+    if limit == 0 {
+        return ClusterVersion::LATEST;
+    }
+    let version = ClusterVersion(limit).clamp(ClusterVersion::OLDEST, ClusterVersion::LATEST);
+    if is_new && limit < version.0 {
+        tracing::warn!(limit, %version, "cluster-max-version is below the oldest version of this release, which is used instead");
+    }
+    version
 }
 
 /// What the control plane starts with. `sockets` are those of the cluster port.

@@ -21,9 +21,12 @@ use nuthatch_cluster::topology::{
     Address, GroupId, Joiner, Proposal, ProposalId, Role, Topology, TopologyChange,
 };
 use nuthatch_proto::ids::{LogIndex, NodeId};
-use nuthatch_proto::rpc::{InviteRequest, JoinRequest, NodeAddress, invite_response, join_response};
+use nuthatch_proto::rpc::{
+    InviteRequest, JoinRequest, NodeAddress, SurveyRequest, invite_response, join_response,
+};
 use tokio::time::{sleep, timeout};
 
+use super::floor::{self, PeerVersion};
 use super::membership::Membership;
 use super::propose::ProposeError;
 use super::{Event, NotTaken, duplicates, founding};
@@ -217,6 +220,14 @@ impl Membership {
     }
 
     async fn ask_to_join(&self, target: &PeerAddress, joiner: Joiner) -> Result<Topology, JoinError> {
+        if let Ok(answer) = self.members.probe(target).await {
+            let survey = with_logins(SurveyRequest::default());
+            if let PeerVersion::Older(peer) =
+                floor::version_of(&self.members.peers, target, &answer, survey).await
+            {
+                return Err(JoinError::Refused(format!("ERR Cannot join: {peer}")));
+            }
+        }
         let (me, storage) = (joiner.id, joiner.storage);
         let changes = vec![TopologyChange::Join { joiner, role: Role::Watcher }];
         // Only the change is read: the member that admits the node proposes it under a number of its own.

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::KnownError;
-use nuthatch_cluster::topology::{Node, Outcome, Proposal, ProposalId, Rejected, TopologyChange};
+use nuthatch_cluster::topology::{
+    ClusterVersion, Node, Outcome, Proposal, ProposalId, Rejected, TopologyChange,
+};
 use nuthatch_proto::ids::{LogIndex, NodeId};
 use nuthatch_proto::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;
@@ -110,6 +112,9 @@ pub(crate) enum Unanswered {
     /// The leader did not answer, or said that it is none.
     #[error("{0}")]
     Peer(String),
+    /// Until the version has risen, the log must stay readable for the release that wrote it.
+    #[error("the cluster version has yet to rise")]
+    OldVersion,
     /// It took too long.
     #[error("timed out")]
     Deadline,
@@ -282,6 +287,11 @@ impl Proposer {
     async fn attempt(&self, view: &View, proposal: &Proposal, hops: u32) -> Result<Outcome, Unanswered> {
         let group = view.topology.group();
         if view.leads {
+            let raises =
+                proposal.changes.iter().any(|change| matches!(change, TopologyChange::RaiseVersion { .. }));
+            if view.topology.version() < ClusterVersion::OLDEST && !raises {
+                return Err(Unanswered::OldVersion);
+            }
             let duplicate = self.members.refuse_duplicate(proposal).await?.map(|error| error.to_string());
             if let Some(error) = duplicate.or(self.members.refuse_proxy_node(proposal).await) {
                 return Ok(Outcome::Rejected { index: LogIndex(0), error });

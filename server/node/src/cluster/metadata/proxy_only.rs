@@ -14,6 +14,7 @@ use nuthatch_proto::rpc::{ProbeResponse, SurveyRequest};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{sleep, timeout};
 
+use super::floor::OlderPeer;
 use super::join::{resolve, without_code};
 use super::members::SURVEY_TIMEOUT;
 use super::seeds::ask_seed;
@@ -134,18 +135,15 @@ async fn fetch(shared: &Shared, member: &PeerAddress) -> Result<Topology, String
     let call = |mut client: Client| async move { client.survey(with_logins(SurveyRequest::default())).await };
     let report = shared.peers.call(member, SURVEY_TIMEOUT, call).await.map_err(|error| error.cause())?;
     let topology = Topology::decode(&report.topology).map_err(|error| error.to_string())?;
+    if topology.version() < ClusterVersion::OLDEST {
+        return Err(OlderPeer(member.to_string()).to_string());
+    }
     let own = &shared.view().topology;
     if topology.origin() == own.origin() {
         let is_current = topology.generation() >= own.generation();
         return is_current
             .then_some(topology)
             .ok_or_else(|| "it was left out of a forced recovery".to_owned());
-    }
-    if topology.version() < ClusterVersion::V5 {
-        return Err(format!(
-            "proxy-only needs cluster version 5, and the cluster is at version {}. Upgrade all members first",
-            topology.version()
-        ));
     }
     // Tools give each node its slots before the nodes meet.
     let slots_needed = if topology.nodes().len() == 1 { usize::from(SLOT_COUNT) } else { 1 };

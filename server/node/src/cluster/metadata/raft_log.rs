@@ -26,7 +26,11 @@ use nuthatch_cluster::topology::{
     Address, ClusterVersion, GroupId, Joiner, ProcessId, RaftId, StorageId, Topology,
 };
 use nuthatch_proto::ids::{NodeId, ShardId};
-use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::backends::InMemoryBackend;
+use redb::{
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+    WriteTransaction,
+};
 
 use crate::sys::panics::caught;
 
@@ -42,6 +46,9 @@ const NEWER_REDB: &str = "Expected file format version";
 
 /// Enough for the trees' upper pages. Values are read only at startup, and the cache counts towards `maxmemory`.
 const CACHE_BYTES: usize = 64 * 1024;
+
+/// Far more than the log and its snapshots take.
+const COPY_BYTES_MAX: u64 = 64 << 20;
 
 /// The node's own values, and under the names of [`ValueKey`] those of the metadata machine.
 const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
@@ -178,9 +185,26 @@ impl RaftLog {
     /// An empty log that ends with the process.
     pub(crate) fn in_memory() -> Result<Self, RaftLogError> {
         let path = PathBuf::from(FILE_NAME);
-        let database =
-            Database::builder().set_cache_size(0).create_with_backend(redb::backends::InMemoryBackend::new());
+        let database = Database::builder().set_cache_size(0).create_with_backend(InMemoryBackend::new());
         Ok(Self { database: database.map_err(|error| fault(&path, error))?, path })
+    }
+
+    /// A copy in memory of a file below the oldest cluster version, because opening a file writes to it. [`Self::open`] reports
+    /// any damage.
+    pub(crate) fn copy_if_old(directory: &Path) -> Option<Self> {
+        let path = directory.join(FILE_NAME);
+        if path.metadata().ok()?.len() > COPY_BYTES_MAX {
+            return None;
+        }
+        let bytes = std::fs::read(&path).ok()?;
+        let backend = InMemoryBackend::new();
+        backend.set_len(bytes.len() as u64).ok()?;
+        backend.write(0, &bytes).ok()?;
+        let open = || {
+            let mut database = Database::builder().set_cache_size(0).create_with_backend(backend).ok()?;
+            database.check_integrity().ok()?.then_some(Self { database, path })
+        };
+        caught(open).ok()?.filter(|copy| matches!(copy.is_below(ClusterVersion::OLDEST), Ok(true)))
     }
 
     /// Reads everything. `None`: the file is new, and [`RaftLog::found`] makes the node's identity.
@@ -303,17 +327,18 @@ impl RaftLog {
 
     /// Keeps releases that lack `version` from opening the file.
     pub(crate) fn raise_format(&self, version: ClusterVersion) -> Result<(), RaftLogError> {
-        let format = format_of(version);
-        let is_lower = || -> Result<bool, redb::Error> {
-            let values = self.database.begin_read()?.open_table(VALUES)?;
-            Ok(values.get(KEY_FORMAT)?.is_none_or(|stored| stored.value() < format.as_slice()))
-        };
-        if is_lower().map_err(|error| self.fault(error))? { self.put(KEY_FORMAT, &format) } else { Ok(()) }
+        let is_below = self.is_below(version).map_err(|error| self.fault(error))?;
+        if is_below { self.put(KEY_FORMAT, &format_of(version)) } else { Ok(()) }
+    }
+
+    fn is_below(&self, version: ClusterVersion) -> Result<bool, redb::Error> {
+        let values = self.database.begin_read()?.open_table(VALUES)?;
+        Ok(values.get(KEY_FORMAT)?.is_none_or(|stored| stored.value() < format_of(version).as_slice()))
     }
 
     /// Marks the file as a former member's, so that it never loads again. Returns the error to exit with.
     pub(crate) fn exclude(&self) -> RaftLogError {
-        let marked = self.raise_format(ClusterVersion::V2).and_then(|()| self.put(KEY_EXCLUDED, &[]));
+        let marked = self.raise_format(ClusterVersion::OLDEST).and_then(|()| self.put(KEY_EXCLUDED, &[]));
         marked.err().unwrap_or_else(|| RaftLogError::Excluded { path: self.path.clone() })
     }
 

@@ -8,7 +8,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{Address, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
+use nuthatch_cluster::topology::{Address, ClusterVersion, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
 use tokio::time::sleep;
 
 use super::duplicates::exit_if_duplicate;
@@ -27,7 +27,9 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
     let copy = effects.disk.loaded().await.map(|copy| copy.report);
     let (mut views, mut backoff) = (shared.views.subscribe(), shared.members.backoff(PAUSE));
     loop {
-        let unknown = |view: &Arc<View>| !view.joining && !view.is_registered();
+        let unknown = |view: &Arc<View>| {
+            !view.joining && !view.is_registered() && view.topology.version() >= ClusterVersion::OLDEST
+        };
         let Ok(view) = views.wait_for(unknown).await.map(|view| Arc::clone(&view)) else { return };
         let group = view.topology.group();
         let Some(address) = address(&shared.members, &view).await else {
