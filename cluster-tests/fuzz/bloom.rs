@@ -16,7 +16,6 @@ const FILE_START: &[u8] = b"REDIS0011\x07\x01k\x81\x30\x16\xe5\xa2\x89\xbe\xf8\x
 fuzz_target!(|data: &[u8]| {
     let engine = Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 1 });
     engine.tune_modules(ModuleTuning { bloom_max_bytes: 1 << 20, ..ModuleTuning::default() });
-    engine.enable_module_types(true);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
     let mut cx = Context::new(Timestamp(1_000), &NoEffects, &mut stats, &mut rng);
     let _ = engine.load(&mut cx, &[FILE_START, data].concat()[..]);

@@ -1,13 +1,12 @@
-//! Records of effects, and pieces of slots: whatever the bytes, reading and applying them does not panic, what is read does
+//! Records of effects: whatever the bytes, reading and applying them does not panic, what is read does
 //! not depend on how it was delivered, and there is one way only to write it.
 
 #![cfg_attr(fuzzing, no_main)]
 
 use nuthatch_engine::record::{Change, Group, Record, append};
-use nuthatch_engine::{Context, Effect, Engine, EngineOptions, NoEffects, Rng, SlotCopy, Stats};
+use nuthatch_engine::{Context, Effect, Engine, EngineOptions, NoEffects, Rng, Stats};
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::slot::Slot;
 
 /// Strings may become longer than the fuzzer has memory.
 const OFFSET_MAX: usize = 1 << 20;
@@ -21,10 +20,6 @@ fuzz_target!(|data: &[u8]| {
         let _ = engine.apply(&mut cx, data);
     }
     let _ = engine.import_history(cx.now, data);
-    let mut copy = SlotCopy::new(Slot::of_key(b"k"));
-    if engine.import_piece(&cx, &mut copy, 0, data).is_ok() {
-        engine.replace_slot(&mut cx, copy);
-    }
 });
 
 /// Whether all records can be applied here.

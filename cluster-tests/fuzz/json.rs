@@ -42,7 +42,6 @@ fn text(engine: &Engine, cx: &mut Context<'_>) -> Vec<u8> {
 
 fuzz_target!(|data: &[u8]| {
     let engine = &Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed: 1 });
-    engine.enable_module_types(true);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
     let cx = &mut Context::new(Timestamp(1_000), &NoEffects, &mut stats, &mut rng);
     for version in [3, 4] {

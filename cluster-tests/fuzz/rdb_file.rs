@@ -8,7 +8,6 @@ use nuthatch_proto::ids::Timestamp;
 
 fuzz_target!(|data: &[u8]| {
     let engine = Engine::new(EngineOptions { databases: 2, in_cluster: false, hash_seed: 1 });
-    engine.enable_module_types(true);
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));
     let mut cx = Context::new(Timestamp(1_000), &NoEffects, &mut stats, &mut rng);
     for known_only in [false, true] {

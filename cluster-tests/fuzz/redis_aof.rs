@@ -18,7 +18,6 @@ fuzz_target!(|data: &[u8]| {
 
 fn replay(input: impl BufRead) -> Result<(), String> {
     let engine = Engine::new(EngineOptions { databases: 2, in_cluster: false, hash_seed: 1 });
-    engine.enable_module_types(true);
     // SETRANGE could otherwise exceed the fuzzer's memory.
     engine.tune(Tuning { string_max: 1 << 20, ..Tuning::default() });
     let (mut stats, mut rng) = (Stats::default(), Rng::new(1));

@@ -88,7 +88,7 @@ mod tests {
 
     use super::*;
     use crate::rpc::primary_frame::Frame;
-    use crate::rpc::{CopyEnd, PrimaryFrame, ReplicationAppend, SlotPiece};
+    use crate::rpc::{CopyEnd, PrimaryFrame, ReplicationAppend};
 
     const MOST: usize = 1 << 20;
 
@@ -126,17 +126,19 @@ mod tests {
     #[test]
     fn what_is_much_is_neither_copied_nor_lost() {
         let records = Bytes::from(vec![7; 1000]);
-        let piece = SlotPiece { slot: 3, database: 1, keys: records.clone() };
         let mut out = BytesMut::new();
-        let load =
-            encode(PrimaryFrame { frame: Some(Frame::Piece(piece.clone())), ..Default::default() }, &mut out);
+        let load = encode(
+            PrimaryFrame { frame: Some(Frame::SlotRecords(records.clone())), ..Default::default() },
+            &mut out,
+        );
         assert_eq!((load.as_ptr(), out.len() < 20), (records.as_ptr(), true));
         out.extend_from_slice(&load);
         let at = out[out.len() - 1000..].as_ptr();
-        let Ok(Some(PrimaryFrame { frame: Some(Frame::Piece(read)), .. })) = decode(&mut out, MOST) else {
+        let Ok(Some(PrimaryFrame { frame: Some(Frame::SlotRecords(read)), .. })) = decode(&mut out, MOST)
+        else {
             panic!("it is whole");
         };
-        assert_eq!((read.keys.as_ptr(), read == piece, out.len()), (at, true, 0));
+        assert_eq!((read.as_ptr(), read == records, out.len()), (at, true, 0));
     }
 
     #[test]

@@ -25,7 +25,6 @@ impl Laden for PrimaryFrame {
         match self.frame.as_mut()? {
             Frame::Part(part) | Frame::SlotRecords(part) => Some(part),
             Frame::Append(append) => Some(&mut append.records),
-            Frame::Piece(piece) => Some(&mut piece.keys),
             Frame::Sync(_) | Frame::Copied(_) | Frame::End(_) | Frame::Length(_) => None,
         }
     }

@@ -112,7 +112,7 @@ pub(crate) mod tests {
 
     use super::*;
     use crate::topology::arbitrary::{after, alone, joiner, life, node_id};
-    use crate::topology::{ClusterVersion, Profile, Property, Role, SlotRange};
+    use crate::topology::{Profile, Property, Role, SlotRange};
 
     pub(crate) fn apply(topology: Topology, changes: &[TopologyChange]) -> Topology {
         changes.iter().fold(topology, |topology, change| after(&topology, change).unwrap())
@@ -145,7 +145,7 @@ pub(crate) mod tests {
                 );
             }
         }
-        sync_all(apply(alone().at_version(ClusterVersion::V2), &changes))
+        sync_all(apply(alone(), &changes))
     }
 
     fn zone_counts(topology: &Topology) -> Vec<usize> {
@@ -186,7 +186,7 @@ pub(crate) mod tests {
             let publish =
                 |(n, name): (u8, char)| TopologyChange::Set(Property::Machine(node_id(n), Some(name.into())));
             let changes: Vec<_> = [10, 11, 20, 21].into_iter().zip(machines.chars()).map(publish).collect();
-            apply(cluster(zones).at_version(ClusterVersion::V4), &changes)
+            apply(cluster(zones), &changes)
         };
         for zones in ["-- --", "aa aa"] {
             let crowded = placed(zones, "xxyz");

@@ -1,4 +1,4 @@
-//! Replication to a standby cluster, slot by slot. Needs cluster version 4.
+//! Replication to a standby cluster, slot by slot.
 //!
 //! Each cluster agrees on its own role in the [`pair`]. Each standby primary runs a [`receiver`], which asks the active
 //! primaries for its slots. They run one [`sender`] per link.
@@ -44,7 +44,7 @@ pub trait Primary {
     fn lineage(&self) -> &Lineage;
     /// Where that log ends.
     fn end(&self) -> u64;
-    /// The logs that its data came from; `None` below cluster version 5, which stores none.
+    /// The logs that its data came from, if the shard stores them.
     fn ancestry(&self) -> Option<Ancestry> {
         None
     }

@@ -113,7 +113,7 @@ impl Topology {
             group,
             origin: group,
             generation: 0,
-            version: ClusterVersion::V1,
+            version: ClusterVersion::LATEST,
             applied: index,
             changed: index,
             last_raft_id: RaftId(0),

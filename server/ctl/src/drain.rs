@@ -3,8 +3,6 @@
 //! Both hand one request to the cluster with `CLUSTER NODE`, and then only watch it, so that a cancellation from elsewhere
 //! ends them.
 
-mod legacy;
-
 use std::fmt;
 use std::time::Duration;
 
@@ -87,9 +85,8 @@ pub(crate) async fn remove(arguments: &Arguments) -> Result<Exit, Error> {
 async fn run(arguments: &Common, action: Action, shards: Option<u16>) -> Result<Exit, Error> {
     let session = arguments.target.connect().await?;
     let cluster = Cluster::fetch(&session).await?;
-    let stores_requests = cluster.info.number("cluster_version").is_some_and(|version: u32| version >= 4);
     let mut removed = Vec::new();
-    if stores_requests && action == Action::Remove {
+    if action == Action::Remove {
         let reply = session.read(&["CLUSTER", "NODE", "LIST", "REMOVED"]).await?;
         removed.extend(reply.as_text().unwrap_or_default().split(' ').filter_map(parse_removed));
     }
@@ -111,7 +108,7 @@ async fn run(arguments: &Common, action: Action, shards: Option<u16>) -> Result<
         if !(is_blank && action == Action::Remove) {
             return Err(Error::Refused(NO_OTHER_SHARD.to_owned()));
         }
-    } else if stores_requests {
+    } else {
         // A removed node turns blank, so others are asked. But only it knows whether it has keys of unowned slots.
         let own = session.seed_id().await?;
         let seed = nodes.iter().any(|node| node.id == own).then_some(session.seed.as_str());
@@ -121,12 +118,6 @@ async fn run(arguments: &Common, action: Action, shards: Option<u16>) -> Result<
             session.avoid(&leaving);
         }
         request(arguments, shards, &session, &nodes, &leaving, &mut report).await?;
-    } else if shards.is_some() || arguments.node.len() > 1 {
-        return Err(Error::Refused(
-            "several nodes and --shards need cluster version 4; upgrade all nodes first".to_owned(),
-        ));
-    } else {
-        legacy::run(arguments, &session, &nodes, &mut report).await?;
     }
     arguments.format.print(&report)?;
     Ok(Exit::Success)

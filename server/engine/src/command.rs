@@ -23,7 +23,8 @@ pub(crate) mod key;
 pub(crate) mod keyspace;
 mod list;
 mod long_double;
-mod module;
+#[cfg(test)]
+mod module_tests;
 mod object;
 mod payload;
 mod places;
@@ -359,16 +360,16 @@ pub(crate) fn run(
         C::JsonStrLen => json::run(command, json::read::strlen, cx, slots, args, reply),
         C::JsonToggle => json::run(command, json::scalar::toggle, cx, slots, args, reply),
         C::JsonType => json::run(command, json::read::type_name, cx, slots, args, reply),
-        C::BfAdd => module::run(command, bloom::write::add, cx, slots, args, reply),
-        C::BfCard => module::run(command, bloom::card, cx, slots, args, reply),
-        C::BfDebug => module::run(command, bloom::debug, cx, slots, args, reply),
-        C::BfExists => module::run(command, bloom::exists, cx, slots, args, reply),
-        C::BfInfo => module::run(command, bloom::info, cx, slots, args, reply),
-        C::BfInsert => module::run(command, bloom::write::insert, cx, slots, args, reply),
-        C::BfLoadChunk => module::run(command, bloom::write::loadchunk, cx, slots, args, reply),
-        C::BfMAdd => module::run(command, bloom::write::madd, cx, slots, args, reply),
-        C::BfMExists => module::run(command, bloom::mexists, cx, slots, args, reply),
-        C::BfReserve => module::run(command, bloom::write::reserve, cx, slots, args, reply),
-        C::BfScanDump => module::run(command, bloom::scandump, cx, slots, args, reply),
+        C::BfAdd => bloom::write::add(cx, slots, args, reply),
+        C::BfCard => bloom::card(cx, slots, args, reply),
+        C::BfDebug => bloom::debug(cx, slots, args, reply),
+        C::BfExists => bloom::exists(cx, slots, args, reply),
+        C::BfInfo => bloom::info(cx, slots, args, reply),
+        C::BfInsert => bloom::write::insert(cx, slots, args, reply),
+        C::BfLoadChunk => bloom::write::loadchunk(cx, slots, args, reply),
+        C::BfMAdd => bloom::write::madd(cx, slots, args, reply),
+        C::BfMExists => bloom::mexists(cx, slots, args, reply),
+        C::BfReserve => bloom::write::reserve(cx, slots, args, reply),
+        C::BfScanDump => bloom::scandump(cx, slots, args, reply),
     }
 }

@@ -183,12 +183,6 @@ impl Engine {
         self.hash.tuned.modules.set(tuning);
     }
 
-    /// Lets commands and RDB files create JSON documents and Bloom filters. It is off at first, because older nodes cannot read
-    /// their records. Records and pieces of snapshots are applied either way.
-    pub fn enable_module_types(&self, enabled: bool) {
-        self.hash.tuned.modules.enable(enabled);
-    }
-
     /// Whether the engine is a copy.
     pub fn is_passive(&self) -> bool {
         self.hash.passive.load(Ordering::Relaxed)

@@ -72,7 +72,6 @@ pub use transfer::apply::partition::{Partition, Partitions};
 pub use transfer::apply::{Divergence, Prepared, Unapplied};
 pub use transfer::audit::{Audit, Excerpt, Sum};
 pub use transfer::digest::{Digest, SlotDigest};
-pub use transfer::legacy_copy::SlotCopy;
 pub use transfer::load::{Loaded, Wanted};
 pub use transfer::parcel::Parcel;
 pub use transfer::piece::{BadPiece, PieceInput};

@@ -104,7 +104,6 @@ pub(crate) fn text_of(effect: Effect<'_>) -> String {
 /// An engine with accounting per database.
 pub(crate) fn counting_engine(databases: usize, hash_seed: u64) -> Engine {
     let engine = Engine::new(EngineOptions { databases, in_cluster: false, hash_seed });
-    engine.enable_module_types(true);
     engine.set_accounting(true);
     engine.count_memory(usize::MAX);
     engine
@@ -433,4 +432,16 @@ mod tests {
             prop_assert_eq!(bench.run_words(&["DBSIZE"]), format!(":{}", model.len()));
         }
     }
+}
+
+/// The records that build a copy of a slot.
+pub(crate) fn slot_records(engine: &Engine, slot: Slot) -> Vec<u8> {
+    let mut walk = engine.walk([slot]);
+    let mut records = Vec::new();
+    while !walk.is_whole() {
+        let Ok(_) =
+            engine.walk_on(&mut walk, &mut records, || (), |_, (), _| Ok::<(), std::convert::Infallible>(()));
+    }
+    walk.end_piece(&mut records);
+    records
 }

@@ -5,7 +5,6 @@ pub(crate) mod apply;
 pub(crate) mod audit;
 pub(crate) mod digest;
 mod history;
-pub(crate) mod legacy_copy;
 pub(crate) mod load;
 mod pace;
 pub(crate) mod parcel;

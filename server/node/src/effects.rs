@@ -130,7 +130,6 @@ impl Effects {
         self.state.load(Ordering::Relaxed) & GROUPED != 0
     }
 
-    /// Only from cluster version 4 on: older releases cannot read groups.
     pub(crate) fn log_groups(&self, on: bool) {
         self.set(GROUPED, on);
     }

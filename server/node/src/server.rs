@@ -171,8 +171,6 @@ impl Prepared {
         config.memory_rules().apply_to(&engine);
         engine.set_idempotency_window(settings.service.idempotency_window);
         engine.tune_modules(settings.service.modules);
-        // In a cluster they follow the cluster version.
-        engine.enable_module_types(!settings.cluster.enabled);
         let (pubsub, effects) = (Arc::new(Pubsub::default()), Arc::new(Effects::default()));
         let users = Arc::new(Users::new(&config, start_audit_log(&settings)?));
         let control = if settings.cluster.enabled {

@@ -25,7 +25,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Config;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, First};
@@ -197,11 +196,6 @@ impl Node {
         self.cluster.is_some()
     }
 
-    /// Whether the cluster stores what CONFIG SET and SCRIPT LOAD change on proxy ports.
-    pub(crate) fn shares_configuration(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V5)
-    }
-
     /// Whether the keys of a request must share a slot. It changes only under the global lock.
     #[inline]
     pub(crate) fn is_sharded(&self) -> bool {
@@ -234,12 +228,6 @@ impl Node {
     /// Whether keys are served at all: a cluster may be down for want of a slot.
     pub(crate) fn serves_keys(&self) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| cluster.view().standing.serves())
-    }
-
-    /// Whether the client is forwarded by an entry node that understands [annotations](crate::clients::annotations).
-    pub(crate) fn annotates(&self, client: &Client) -> bool {
-        client.forwarded.is_some()
-            && self.cluster.as_ref().is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V5)
     }
 
     /// The channels that a client can subscribe to.
@@ -291,7 +279,7 @@ impl Node {
         view.is_some_and(|view| self.effects.has_incomplete(Slot::all().filter(|slot| view.shows(*slot))))
     }
 
-    /// Has copies of keys carry their eviction history if the policy uses it and every node can read it.
+    /// Has copies of keys carry their eviction history if the policy uses it.
     pub(crate) fn update_history_time(&self) {
         let has_history = |first| {
             matches!(
@@ -299,8 +287,7 @@ impl Node {
                 First::LeastRecent | First::LeastFrequent | First::Unpromising | First::LeastDense
             )
         };
-        let is_wanted = self.config.memory_rules().evictions().any(|eviction| has_history(eviction.first))
-            && self.cluster.as_ref().is_none_or(|cluster| cluster.topology().version() >= ClusterVersion::V4);
+        let is_wanted = self.config.memory_rules().evictions().any(|eviction| has_history(eviction.first));
         self.engine.set_history_time(is_wanted.then(|| self.time()));
     }
 

@@ -23,7 +23,7 @@ const FORMAT: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Round {
-    /// Ungrouped rows with their fields, and no further round. Clusters before version 7 have no other.
+    /// Ungrouped rows with their fields, and no further round.
     Whole,
     /// The groups, or the best rows with only the values that select them.
     Rank,

@@ -14,7 +14,7 @@ use nuthatch_cluster::forwarding::entry::{
 use nuthatch_cluster::forwarding::replies::integer;
 use nuthatch_cluster::forwarding::retry::{Attempt, Status};
 use nuthatch_cluster::replication::timing::Time;
-use nuthatch_cluster::topology::{ClusterVersion, Topology};
+use nuthatch_cluster::topology::Topology;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::encode_request;
 
@@ -170,9 +170,8 @@ impl Host for Entry {
     }
 }
 
-/// Entry nodes stamp requests only from cluster version 5, which some worlds do not reach.
 fn routes(topology: &Topology) -> Rc<Routes> {
-    Rc::new(Routes::new(Arc::new(topology.clone().at_version(ClusterVersion::V5)), ENTRY_NODE, None))
+    Rc::new(Routes::new(Arc::new(topology.clone()), ENTRY_NODE, None))
 }
 
 impl Client {

@@ -120,7 +120,7 @@ impl Metadata {
         let slot = |number: u16| Slot::new(number).expect("below the count");
         let all = SlotRange::new(slot(0), slot(SLOT_COUNT - 1)).expect("in order");
         let topology = Topology::singleton(GroupId([9; 16]), LogIndex(1), joiner(0, vec![all]));
-        let mut topology = topology.ruled_by(Rules::without(broken)).at_version(ClusterVersion::V2);
+        let mut topology = topology.ruled_by(Rules::without(broken));
         for place in 1..NODES {
             let join = TopologyChange::Join { joiner: joiner(place, Vec::new()), role: Role::Watcher };
             let replicate = TopologyChange::Replicate { node: node_id(place), primary: node_id(0) };
@@ -170,7 +170,6 @@ impl Metadata {
 
     /// Sets `cluster-failover-timeout`.
     pub fn set_timeout(&mut self, ms: u64) {
-        self.set_version(ClusterVersion::V4);
         assert!(self.apply(&TopologyChange::Config {
             key: FAILOVER_TIMEOUT.to_owned(),
             value: Some(ms.to_string())

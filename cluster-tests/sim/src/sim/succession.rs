@@ -44,7 +44,7 @@ impl Succession {
         let Some(Payload::Proposal(bytes)) = entry.payload else { return Ok(()) };
         let proposal = Proposal::decode(&bytes).map_err(|error| error.to_string())?;
         let (next, _) = self.topology.apply_proposal(LogIndex(index), &proposal);
-        super::upgrade::check(&self.topology, &next, &proposal.changes)?;
+        super::upgrade::check(&self.topology, &next)?;
         if next.shards() != self.topology.shards() {
             let broken = next.broken_invariant().map(str::to_owned);
             let broken = broken.or_else(|| broken_rule(&self.topology, &next, &proposal.changes));

@@ -28,10 +28,7 @@ pub fn change(topology: &Topology, random: &mut Random) -> Option<TopologyChange
 }
 
 /// Checks one committed entry.
-pub fn check(before: &Topology, after: &Topology, changes: &[TopologyChange]) -> Result<(), String> {
-    if let Some(early) = changes.iter().find(|change| change.min_version() > before.version()) {
-        return Err(format!("versions: {early:?} is in the log at version {}", before.version()));
-    }
+pub fn check(before: &Topology, after: &Topology) -> Result<(), String> {
     if after.version() < before.version() || (after.version() > before.version() && after.nodes().any(is_old))
     {
         return Err(format!(

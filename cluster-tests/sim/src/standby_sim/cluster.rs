@@ -8,8 +8,8 @@ use nuthatch_cluster::standby::checkpoint::Note;
 use nuthatch_cluster::standby::frame::Map;
 use nuthatch_cluster::standby::pair::Pair;
 use nuthatch_cluster::topology::{
-    ClusterVersion, GroupId, Migration, MigrationId, Outcome, Proposal, ProposalId, RESTART_EMPTY, Role,
-    SlotRange, Topology, TopologyChange,
+    GroupId, Migration, MigrationId, Outcome, Proposal, ProposalId, RESTART_EMPTY, Role, SlotRange, Topology,
+    TopologyChange,
 };
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::slot::Slot;
@@ -63,7 +63,7 @@ impl Cluster {
             joiner(node, SlotRange::collapse(owned))
         };
         let founded = Topology::singleton(GroupId([nodes.end as u8; 16]), LogIndex(1), member(nodes.start));
-        let views = vec![View::new(founded.at_version(ClusterVersion::V5), None)];
+        let views = vec![View::new(founded, None)];
         let mut cluster = Self { views, shards: Vec::new(), first_node: nodes.start, stage: Stage::Started };
         for node in nodes.clone().skip(1) {
             assert!(cluster.propose(TopologyChange::Join { joiner: member(node), role: Role::Watcher }));

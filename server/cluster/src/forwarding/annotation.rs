@@ -1,4 +1,4 @@
-//! What an owner tells the entry node among a client's replies. Needs cluster version 5.
+//! What an owner tells the entry node among a client's replies.
 //!
 //! An annotation is a RESP3 push whose first word is `PROXY`, which no command can produce. It precedes the reply or message that it
 //! describes, and the entry node removes it. Numbers are eight bytes, big-endian.

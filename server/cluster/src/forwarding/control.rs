@@ -55,7 +55,6 @@ pub enum Control<'a> {
     /// `CLIENT CACHING` precedes the next request.
     Caching,
 
-    // The following need cluster version 5.
     /// Answers OK, which shows that the member is alive, and then with the result. Needs no session.
     Query(Query<'a>),
     /// The next command has waited for so long. If it was blocked, it has a rank and its stream IDs.
@@ -80,11 +79,11 @@ pub enum Control<'a> {
     /// The same, except that a command which a failover or migration holds back still runs.
     Finish,
 
-    /// Answers OK unless the primary of this epoch has stopped holding writes for the clients that move to it. Needs cluster version 6.
+    /// Answers OK unless the primary of this epoch has stopped holding writes for the clients that move to it.
     Holds(Epoch),
 
     /// The next command is a query, of which the owner runs this encoded round on these slots. It answers with an array: the slots that
-    /// it has read, and their hits. Needs cluster version 7.
+    /// it has read, and their hits.
     Share {
         slots: SlotSet,
         round: &'a [u8],
@@ -207,7 +206,7 @@ impl<'a> Control<'a> {
             }
             Self::Subscribe(kind, name) => message(&[b"subscribe", &[*kind as u8], name]),
             Self::Unsubscribe(kind, name) => message(&[b"unsubscribe", &[*kind as u8], name]),
-            // Before cluster version 5, there are no flushes and no word for them.
+
             Self::Script { text, flushes: 0 } => message(&[b"script", text]),
             Self::Script { text, flushes } => message(&[b"script", text, &flushes.to_be_bytes()]),
             Self::Unwatch => message(&[b"unwatch"]),

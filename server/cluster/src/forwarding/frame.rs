@@ -1,4 +1,4 @@
-//! The frames of a forwarding link, which exists from cluster version 4.
+//! The frames of a forwarding link.
 //!
 //! The entry node sends a [`Hello`] and waits for an empty frame. After that the link carries *channels*: one pair of RESP byte
 //! streams for each client. Channel 0 does not exist, so an empty frame also serves as a heartbeat.

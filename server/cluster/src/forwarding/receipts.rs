@@ -1,4 +1,4 @@
-//! How an entry node learns what became of `insync` requests whose primary has failed. Needs cluster version 5.
+//! How an entry node learns what became of `insync` requests whose primary has failed.
 //!
 //! The entry node precedes them with a [`Stamp`], and the owner runs them only in the epoch that it names. Each request that
 //! changes anything logs a [`Receipt`] in one piece with its effects. Once a later epoch is served, the stamped requests can no
@@ -20,7 +20,7 @@ use prost::bytes::{Buf, BufMut};
 use super::replies::Scanner;
 use crate::replication::position::EpochStart;
 use crate::topology::property::codec::read::recovered_in;
-use crate::topology::{ClusterVersion, Shard, Topology};
+use crate::topology::{Shard, Topology};
 
 /// The most bytes of replies that one attempt logs. Later receipts say only that their request ran.
 pub const REPLIES_MAX: usize = 1024 * 1024;
@@ -101,8 +101,8 @@ impl Stamp {
     pub(crate) const LEN: usize = 20 + Floor::LEN;
 
     /// Whether `insync` requests to the shard get one. A primary that does not log for replicas must refuse it.
-    pub(crate) fn applies_to(topology: &Topology, shard: &Shard) -> bool {
-        topology.version() >= ClusterVersion::V5 && !shard.replicas.is_empty()
+    pub(crate) fn applies_to(shard: &Shard) -> bool {
+        !shard.replicas.is_empty()
     }
 
     /// Its form on a link.

@@ -5,7 +5,7 @@ use nuthatch_proto::ids::{NodeId, ShardId};
 use super::{remaining, shard_of, successors};
 use crate::rebalance::takers;
 use crate::ring::USUAL_WEIGHT;
-use crate::topology::{ClusterVersion, Layout, Property, Shard, Topology, TopologyChange, property};
+use crate::topology::{Layout, Property, Shard, Topology, TopologyChange, property};
 
 /// The setting that lets a repeated command name nodes which have left: `id,host:port,hostname` for each, newest first.
 pub(crate) const RECENT_REMOVALS: &str = "recent-removals";
@@ -71,7 +71,7 @@ impl Plan {
         let always = matches!(request, Request::Cancel(_) | Request::Weight(..));
         if !always && plan.changes.iter().all(|change| topology.satisfies(change)) {
             plan.changes.clear();
-        } else if topology.version() >= ClusterVersion::V4 {
+        } else {
             plan.add(topology.next_revision())?;
         }
         Ok(plan)
@@ -94,7 +94,7 @@ impl Plan {
 
     fn weigh(&mut self, node: NodeId, weight: u32) -> Result<(), String> {
         let &Shard { id, weight: former, .. } = shard_of(&self.after, node)?;
-        if (former == 0) != (weight == 0) && self.after.version() >= ClusterVersion::V4 {
+        if (former == 0) != (weight == 0) {
             self.add(Property::FormerWeight(id, (weight == 0).then_some(former)).into())?;
         }
         self.add(TopologyChange::SetWeight { node, weight })

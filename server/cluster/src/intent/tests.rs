@@ -8,13 +8,13 @@ use crate::intent::{Plan, Step, next_steps};
 use crate::placement::assign_replicas;
 use crate::placement::tests::{apply, sync_all};
 use crate::topology::arbitrary::{alone, joiner, node_id};
-use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId, Role, TopologyChange as Change};
+use crate::topology::{Outcome, Proposal, ProposalId, Role, TopologyChange as Change};
 
 /// Nodes 1 to `shards` are the primaries, and the others follow them in turn.
 fn cluster(shards: u8, replicas: u8) -> Topology {
     let join = |number| Change::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
     let joins = Vec::from_iter((2..=shards * (replicas + 1)).map(join));
-    let joined = apply(alone().at_version(ClusterVersion::V4), &joins);
+    let joined = apply(alone(), &joins);
     let changes = assign_replicas(&joined, replicas.into(), 1, |_| true);
     sync_all(apply(apply(joined, &changes), &[Change::AssignByRing]))
 }
@@ -93,15 +93,9 @@ fn a_cancellation_stops_a_step_that_is_on_its_way() {
 }
 
 #[test]
-fn the_stored_form_is_stable_and_waits_for_version_4() {
+fn the_stored_form_is_stable() {
     let (mut topology, node) = (cluster(2, 0), node_id(2));
-    let (old, removal) = (topology.clone().at_version(ClusterVersion::V3), Request::Remove(vec![node], None));
-    assert!(Plan::new(&removal, &old, 0).unwrap_err().contains("version 4"));
-    assert_eq!(
-        Plan::new(&Request::Drain(node), &old, 0).unwrap().changes,
-        [Change::SetWeight { node, weight: 0 }]
-    );
-    ask(&mut topology, &removal);
+    ask(&mut topology, &Request::Remove(vec![node], None));
     let crate::topology::Node { shard, address, .. } = topology.node(node).unwrap();
     let expected = [
         "intent-revision=1".to_owned(),

@@ -84,8 +84,7 @@ pub enum ProposeError {
     /// It would not fit an entry.
     #[error("the proposal is longer than {PROPOSAL_BYTES_MAX} bytes")]
     TooLong,
-    /// Too much is waiting to be committed, leadership is being handed over, or the cluster version has yet to rise:
-    /// try again in a moment.
+    /// Too much is waiting to be committed, or leadership is being handed over: try again in a moment.
     #[error("the metadata group cannot accept proposals right now")]
     Busy,
 }
@@ -335,11 +334,6 @@ impl Machine {
             return Ok(());
         }
         if self.proposals.len() >= PROPOSALS_MAX {
-            return Err(ProposeError::Busy);
-        }
-        // Older members could not decode it. It is not rejected, because a later duplicate may be applied.
-        let version = self.topology.as_ref().map(|topology| topology.version());
-        if proposal.changes.iter().any(|change| Some(change.min_version()) > version) {
             return Err(ProposeError::Busy);
         }
         let bytes = proposal.encode();

@@ -2,7 +2,7 @@
 //!
 //! The leader remembers how far a follower's log matches and never lowers that mark, so it would never resend what
 //! the follower lost. The follower notices when a heartbeat commits entries that it lacks. It then sets `reject` in
-//! its heartbeat response, and the leader probes its log afresh. A version 1 leader ignores the flag.
+//! its heartbeat response, and the leader probes its log afresh.
 //!
 //! Until the entries are back, the member helps to elect no candidate that lacks them, itself included.
 //!

@@ -76,9 +76,7 @@ impl Trail {
 
     /// What brings a node from index `after` to `topology`: the proposals in between if possible, or else all of it.
     pub fn encode_update(&self, topology: &Topology, after: LogIndex) -> Vec<u8> {
-        let between =
-            self.between(after, topology.applied()).filter(|_| topology.version() >= ClusterVersion::V4);
-        let Some(proposals) = between else { return topology.encode() };
+        let Some(proposals) = self.between(after, topology.applied()) else { return topology.encode() };
         let checksum = *self.checksum.get_or_init(|| checksum(&topology.encode()));
         let proposals = proposals.map(|proposal| proposal.to_vec().into()).collect();
         let delta = TopologyDelta { after: after.0, proposals, checksum };
@@ -128,8 +126,8 @@ mod tests {
     use crate::topology::arbitrary::{alone, node_id};
 
     /// The topologies before and after each of `count` proposals that set a key to `value`.
-    fn history(version: ClusterVersion, count: u64, value: &str) -> (Trail, Vec<Topology>) {
-        let (mut trail, mut all) = (Trail::default(), vec![alone().at_version(version)]);
+    fn history(count: u64, value: &str) -> (Trail, Vec<Topology>) {
+        let (mut trail, mut all) = (Trail::default(), vec![alone()]);
         for seq in 0..count {
             let changes =
                 vec![TopologyChange::Config { key: (seq % 9).to_string(), value: Some(value.to_owned()) }];
@@ -143,30 +141,29 @@ mod tests {
 
     #[test]
     fn a_delta_applies_only_to_topologies_of_the_same_log() {
-        let (trail, all) = history(ClusterVersion::V4, 3, "a");
+        let (trail, all) = history(3, "a");
         let update = trail.encode_update(&all[3], all[1].applied());
         let decode = |own: &Topology| Trail::decode_update(own, &update);
         assert!(decode(&all[0]).is_err());
         assert_eq!(decode(&all[1]), Ok(Some(all[3].clone())));
         assert_eq!(decode(&all[2]), Ok(Some(all[3].clone())));
         assert_eq!(decode(&all[3]), Ok(None));
-        assert!(decode(&history(ClusterVersion::V4, 1, "b").1[1]).is_err());
+        assert!(decode(&history(1, "b").1[1]).is_err());
     }
 
     #[test]
-    fn old_releases_and_nodes_far_behind_get_the_whole_topology() {
-        for (version, count) in [(ClusterVersion::V3, 1), (ClusterVersion::V4, KEPT + 1)] {
-            let (trail, all) = history(version, count as u64, "a");
-            let update = trail.encode_update(&all[count], all[0].applied());
-            assert_eq!(update, all[count].encode());
-            assert_eq!(Trail::decode_update(&all[0], &update), Ok(Some(all[count].clone())));
-        }
+    fn a_node_far_behind_gets_the_whole_topology() {
+        let (trail, all) = history(KEPT as u64 + 1, "a");
+        let last = &all[KEPT + 1];
+        let update = trail.encode_update(last, all[0].applied());
+        assert_eq!(update, last.encode());
+        assert_eq!(Trail::decode_update(&all[0], &update), Ok(Some(last.clone())));
     }
 
     #[test]
     fn format_1_is_stable() {
         assert_eq!(checksum(b"123456789"), 0x2df2_f97b_7a20_e128);
-        let (before, mut trail) = (alone().at_version(ClusterVersion::V4), Trail::default());
+        let (before, mut trail) = (alone(), Trail::default());
         let proposal = b"\x0a\x14nnnnnnnnnnnnnnnnnnnn\x10\x07";
         let after = Trail::follow(&before, proposal).unwrap();
         trail.note(after.applied(), proposal);
@@ -179,7 +176,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_damaged_delta_yields_no_other_topology(damage in vec(any::<(usize, u8)>(), 1..4)) {
-            let (trail, all) = history(ClusterVersion::V4, 2, "a");
+            let (trail, all) = history(2, "a");
             let mut update = trail.encode_update(&all[2], all[0].applied());
             let length = update.len();
             damage.into_iter().for_each(|(at, byte)| update[at % length] = byte);

@@ -3,10 +3,7 @@
 //! The primary needs a commit to go on without an in-sync replica. So the primary must be the voter, or the replica's death would
 //! stop it. The planner in `membership` moves the vote; whatever relies on the result waits for it here.
 
-use crate::topology::{ClusterVersion, Node, RaftId, Role, Shard, Topology, TopologyChange};
-
-/// From this version on, every member passes the vote to its primary. An older one keeps it, and must not be waited for.
-const PASSES_VOTE: ClusterVersion = ClusterVersion::V8;
+use crate::topology::{Node, RaftId, Role, Shard, Topology, TopologyChange};
 
 /// The shard and its replica, if these two nodes are the whole cluster.
 fn sole_shard(topology: &Topology) -> Option<(&Shard, &Node)> {
@@ -26,7 +23,7 @@ pub fn preferred_voter(topology: &Topology) -> Option<RaftId> {
 pub fn is_moving(topology: &Topology) -> bool {
     let is_in_group = sole_shard(topology).is_some_and(|(_, replica)| replica.role != Role::Watcher);
     // A forgotten voter that is down can hold up the planner for long.
-    is_in_group && topology.departing().is_empty() && topology.version() >= PASSES_VOTE
+    is_in_group && topology.departing().is_empty()
 }
 
 /// Whether the primary must not propose that change yet. A replica that joined the in-sync set with its vote could not be taken

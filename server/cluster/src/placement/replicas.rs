@@ -208,7 +208,7 @@ mod tests {
     use super::super::tests::{apply, sync_all};
     use super::*;
     use crate::topology::arbitrary::{alone, joiner, node_id};
-    use crate::topology::{ClusterVersion, Profile, Role, SlotRange};
+    use crate::topology::{Profile, Role, SlotRange};
 
     fn join(topology: Topology, numbers: std::ops::RangeInclusive<u8>) -> Topology {
         let join = |number| TopologyChange::Join { joiner: joiner(number, Vec::new()), role: Role::Watcher };
@@ -324,7 +324,7 @@ mod tests {
                 profile: Profile { zone: zone.to_string(), ..Profile::default() },
             };
             let changes: Vec<_> = (1..).zip(&zones).map(place).collect();
-            let formed = settle(apply(join(alone().at_version(ClusterVersion::V2), 2..=6), &changes), 1);
+            let formed = settle(apply(join(alone(), 2..=6), &changes), 1);
             let zone = |id| &formed.node(id).unwrap().profile.zone;
             prop_assert!(formed.shards().iter().all(|shard| zone(shard.primary.node) != zone(shard.replicas[0])));
         }

@@ -47,7 +47,7 @@ struct Throttle {
 pub struct Flow {
     window: Window,
     sent: u64,
-    /// What the replica has read. It does not report that before cluster version 7.
+    /// What the replica has read.
     received: Option<u64>,
     /// Whether a ping behind a full window would be answered well within the lease.
     has_time_for_window: bool,

@@ -1,4 +1,4 @@
-//! Which read tokens a cluster honours. Needs cluster version 5.
+//! Which read tokens a cluster honours.
 //!
 //! A cluster's data has a history, whose ID is at first the cluster's key. A switchover hands the ID to the new active cluster,
 //! which has every write. A cluster that becomes writable in any other way may lack writes, and takes a random ID.
@@ -11,7 +11,7 @@ use nuthatch_proto::position::{Issuer, Point, Token};
 
 use super::pair::{Pair, Role, cluster_key};
 use crate::replication::freshness::Missing;
-use crate::topology::{ClusterVersion, Property, Topology, TopologyChange, property};
+use crate::topology::{Property, Topology, TopologyChange, property};
 
 /// The ID of the cluster's history.
 pub fn id(topology: &Topology) -> u64 {
@@ -21,7 +21,7 @@ pub fn id(topology: &Topology) -> u64 {
 /// The change to commit with the role `next`, if that makes a copy writable.
 pub fn change(topology: &Topology, next: &Pair, id: u64) -> Option<TopologyChange> {
     let begins = matches!(topology.pair().role, Role::Standby | Role::Fenced) && next.role.is_writable();
-    (begins && topology.version() >= ClusterVersion::V5).then(|| Property::StandbyHistory(id).into())
+    begins.then(|| Property::StandbyHistory(id).into())
 }
 
 /// The random ID keeps the generations of different pairs far apart.
@@ -34,7 +34,7 @@ pub fn token(topology: &Topology, point: Option<(ShardId, Point)>) -> Token {
     let index = topology.applied();
     let pair = topology.pair();
     let mut token = Token::new(index, point);
-    if topology.version() >= ClusterVersion::V5 && pair.role != Role::Standby {
+    if pair.role != Role::Standby {
         let issuer = Issuer { index, history: id(topology), generation: generation(&pair) };
         token.add_issuer(cluster_key(topology.origin()), issuer);
     }
@@ -43,7 +43,7 @@ pub fn token(topology: &Topology, point: Option<(ShardId, Point)>) -> Token {
 
 /// Whether the token's writes belong to this cluster's data. A token that names no cluster passes.
 pub fn check(topology: &Topology, token: &Token) -> Result<(), Missing> {
-    if token.issuers().len() == 0 || topology.version() < ClusterVersion::V5 {
+    if token.issuers().len() == 0 {
         return Ok(());
     }
     let history = id(topology);
@@ -60,7 +60,7 @@ pub fn check(topology: &Topology, token: &Token) -> Result<(), Missing> {
 
 /// For a token that another cluster has added to, the index of this one's topology. [`Token::index`] may be the other's.
 pub fn own_index(topology: &Topology, token: &Token) -> Option<LogIndex> {
-    others(topology, token).next().filter(|_| topology.version() >= ClusterVersion::V5)?;
+    others(topology, token).next()?;
     let own = token.issuers().find(|(cluster, _)| *cluster == cluster_key(topology.origin()));
     Some(own.map(|(_, issuer)| issuer.index).unwrap_or_default())
 }

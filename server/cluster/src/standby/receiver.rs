@@ -208,8 +208,7 @@ impl Receiver {
         let mut sets = [&batch.reset, &batch.current, &batch.leaving].map(|set| set.iter().peekable());
         let (mut reset, mut slots, mut changes, mut recopies, mut is_idle) =
             (Vec::new(), Vec::new(), Vec::new(), 0, true);
-        // Like the ancestry, it is stored from cluster version 5 on.
-        let replace_before = primary.ancestry().map(|_| self.pair.replace_before);
+        let replace_before = Some(self.pair.replace_before);
         let mut staged = Vec::new();
         let mut continued = Vec::new();
         subscribed.retain(|&slot, subscription| {

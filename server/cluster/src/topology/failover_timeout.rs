@@ -11,7 +11,7 @@ use super::{Rejected, Topology};
 use crate::replication::timing::Timings;
 use crate::topology::{Property, TopologyChange, property};
 
-/// The setting that holds the length of a lease in milliseconds. Needs cluster version 4.
+/// The setting that holds the length of a lease in milliseconds.
 pub const FAILOVER_TIMEOUT: &str = "cluster-failover-timeout";
 
 /// Its values. The heartbeats and elections of the metadata group allow no shorter one.
@@ -68,7 +68,6 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied, node_id};
     use super::*;
 
@@ -77,19 +76,12 @@ mod tests {
     }
 
     #[test]
-    fn older_clusters_keep_the_default() {
-        let topology = copied().at_version(ClusterVersion::V3);
-        assert_eq!(topology.timings(), Timings::default());
-        assert!(matches!(after(&topology, &set(900)), Err(Rejected::VersionTooLow { .. })));
-    }
-
-    #[test]
     fn a_member_owes_the_longest_former_timeout_until_it_clears_the_latest_change() {
         let apply = |from: Topology, changes: &[TopologyChange]| {
             changes.iter().fold(from, |now, change| after(&now, change).unwrap())
         };
         let owed = |topology: &Topology| [1, 2].map(|node| topology.longest_timings(node_id(node)).lease_ms);
-        let topology = apply(copied().at_version(ClusterVersion::V4), &[set(9_000), set(2_000)]);
+        let topology = apply(copied(), &[set(9_000), set(2_000)]);
         let outdated = TopologyChange::clear_former_timeout(&topology, node_id(1)).unwrap();
         let topology = apply(topology, &[set(1_000), outdated]);
         assert_eq!(owed(&topology), [9_000, 9_000]);

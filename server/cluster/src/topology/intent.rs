@@ -1,4 +1,4 @@
-//! The order of drains and removals, from cluster version 4 on. `crate::intent` plans them.
+//! The order of drains and removals. `crate::intent` plans them.
 //!
 //! A proposal that depends on them also raises their revision by one, and is refused if another has done so first.
 

@@ -1,6 +1,6 @@
 //! Whether the slots may be spread over shards, and how many databases clients may use.
 //!
-//! Both are settings, and need cluster version 4. In the single layout one shard owns all slots or none has any, and no
+//! Both are settings. In the single layout one shard owns all slots or none has any, and no
 //! slot migrates, so a request may name any keys. The number of databases rises to what every member has.
 
 use nuthatch_proto::slot::SLOT_COUNT;
@@ -78,7 +78,7 @@ mod tests {
     use nuthatch_proto::slot::Slot;
 
     use super::super::arbitrary::{after, copied, joiner, node_id};
-    use super::super::{ClusterVersion, Outcome, ProposalId, Role, SlotRange};
+    use super::super::{Outcome, ProposalId, Role, SlotRange};
     use super::*;
     use crate::topology::{Property, Proposal, TopologyChange};
 
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn the_single_layout_and_split_slots_exclude_each_other() {
         let join = TopologyChange::Join { joiner: joiner(4, Vec::new()), role: Role::Watcher };
-        let sharded = after(&copied().at_version(ClusterVersion::V4), &join).unwrap();
+        let sharded = after(&copied(), &join).unwrap();
         let make_single = TopologyChange::Config { key: LAYOUT.to_owned(), value: Some("single".to_owned()) };
         assert!(is_accepted(&sharded, &make_single));
         let single = after(&sharded, &make_single).unwrap();
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_databases_rise_to_what_every_member_has() {
-        let mut topology = copied().at_version(ClusterVersion::V4);
+        let mut topology = copied();
         for (node, count, agreed) in [(1, 16, 1), (2, 8, 1), (3, 4, 4), (3, 2, 4)] {
             let change = Property::MemberDatabases(node_id(node), Some(count)).into();
             topology = after(&topology, &change).unwrap();

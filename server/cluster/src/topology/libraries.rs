@@ -64,13 +64,12 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied};
     use super::*;
     use crate::topology::TopologyChange;
 
     fn cluster() -> Topology {
-        copied().at_version(ClusterVersion::V3)
+        copied()
     }
 
     fn load(code: &[u8]) -> TopologyChange {
@@ -86,13 +85,11 @@ mod tests {
     }
 
     #[test]
-    fn libraries_are_bounded_and_need_version_3() {
+    fn libraries_are_bounded() {
         assert_eq!(
             after(&cluster(), &load(&vec![0; BYTES_MAX])),
             Err(Rejected::LibrariesTooLarge(BYTES_MAX))
         );
-        let early = after(&copied().at_version(ClusterVersion::V2), &load(b"1"));
-        assert!(matches!(early, Err(Rejected::VersionTooLow { .. })));
     }
 
     /// Every later release must read these bytes.

@@ -98,7 +98,7 @@ mod tests {
                 updates: vec![UserUpdate { name: "a".into(), rules, configured: false, expected }],
             }]
         };
-        let base = decide(&copied().at_version(ClusterVersion::V2), 1, 1, set(Some("on"), LogIndex(0)));
+        let base = decide(&copied(), 1, 1, set(Some("on"), LogIndex(0)));
         let deleted = decide(&base, 1, 2, set(None, base.applied));
         assert!(deleted.contradicts(&decide(&skip(&base, 2 * OUTCOME_ENTRIES), 1, 3, Vec::new())));
     }

@@ -62,7 +62,7 @@ mod tests {
     use nuthatch_proto::slot::Slot;
 
     use super::super::arbitrary::{copied, joiner, node_id};
-    use super::super::{ClusterVersion, LAYOUT, Layout, Role};
+    use super::super::{LAYOUT, Layout, Role};
     use super::*;
     use crate::replication::durability::MIN_INSYNC;
 
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_value_applies_when_all_members_have_changed_to_it() {
-        let mut topology = copied().at_version(ClusterVersion::V4);
+        let mut topology = copied();
         let all = |value| [1, 2, 3].map(|node| configure(node, value)).to_vec();
         for (changes, stored) in [
             (vec![configure(1, "2"), configure(2, "2")], None),
@@ -101,10 +101,9 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_keeps_the_stored_value() {
+    fn the_first_configured_values_keep_the_stored_one() {
         let mut topology = copied();
         commit(&mut topology, &[set("3")]);
-        topology = topology.at_version(ClusterVersion::V4);
         commit(&mut topology, &[1, 2, 3].map(|node| configure(node, "2")));
         assert_eq!(topology.setting(MIN_INSYNC), Some("3"));
     }
@@ -112,7 +111,7 @@ mod tests {
     #[test]
     fn the_layout_changes_only_if_the_slots_allow_it() {
         for expected in [Layout::Single, Layout::Sharded] {
-            let mut topology = copied().at_version(ClusterVersion::V4);
+            let mut topology = copied();
             commit(
                 &mut topology,
                 &[TopologyChange::Join { joiner: joiner(4, Vec::new()), role: Role::Watcher }],

@@ -1,4 +1,4 @@
-//! Each member's Sentinel and proxy ports. They need cluster version 4.
+//! Each member's Sentinel and proxy ports.
 
 use std::num::NonZeroU16;
 

@@ -12,7 +12,6 @@ use std::num::NonZeroU16;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 
 pub use self::codec::read::*;
-use super::ClusterVersion;
 use super::ports::PortKind;
 use crate::rebalance::Order;
 use crate::standby::pair::Pair;
@@ -75,41 +74,6 @@ pub enum Property {
     DebugRegister(String),
     /// Has no value. A node commits it to catch up with the log.
     Barrier,
-}
-
-impl Property {
-    /// The cluster version from which it may enter the log.
-    pub(super) fn min_version(&self) -> ClusterVersion {
-        match self {
-            Self::IntentRevision(_)
-            | Self::RecentRemovals(_)
-            | Self::RebalanceOrder(_)
-            | Self::ImportSource(..)
-            | Self::PartialImport(..)
-            | Self::Unanimous(..)
-            | Self::RolledBack(_)
-            | Self::DebugRegister(_)
-            | Self::Barrier => ClusterVersion::V1,
-            Self::Pair(_)
-            | Self::StandbySeeds(_)
-            | Self::Removing(..)
-            | Self::Dissolving(..)
-            | Self::FormerWeight(..)
-            | Self::ImportedReplid(..)
-            | Self::Port(..)
-            | Self::Machine(..)
-            | Self::MemberDatabases(..)
-            | Self::FormerTimeout(..)
-            | Self::Configured(..) => ClusterVersion::V4,
-            Self::StandbyHistory(_) | Self::Handovers(..) | Self::Recovered(..) | Self::SharedOption(..) => {
-                ClusterVersion::V5
-            }
-            // Aliases have format 2.
-            Self::SearchIndex(.., Some(text)) if text.starts_with("2 ") => ClusterVersion::V7,
-            Self::SearchCondition(..) => ClusterVersion::V7,
-            Self::SearchIndex(..) => ClusterVersion::V6,
-        }
-    }
 }
 
 impl From<Property> for TopologyChange {

@@ -1,4 +1,4 @@
-//! Proxy-only nodes: entry nodes without data or vote. They need cluster version 5.
+//! Proxy-only nodes: entry nodes without data or vote.
 //!
 //! They are stored apart from the members, so no rule about votes, slots, replicas, health or recovery sees them. What must
 //! reach every proxy port uses [`Topology::all_nodes`]. One that leaves has no tombstone, because thousands come and go.
@@ -78,7 +78,7 @@ mod tests {
     use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId, SlotRange, TopologyChange};
 
     fn cluster() -> Topology {
-        alone().at_version(ClusterVersion::V5)
+        alone()
     }
 
     fn id(number: u16) -> NodeId {
@@ -146,12 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn it_needs_version_5_and_holds_the_next_back_until_it_is_gone() {
-        assert!(matches!(
-            after(&alone().at_version(ClusterVersion::V4), &join(1, 1)),
-            Err(Rejected::VersionTooLow { .. })
-        ));
-        let supported = |process| (process == joiner(1, Vec::new()).process).then_some(ClusterVersion(6));
+    fn it_holds_the_next_version_back_until_it_is_gone() {
+        let next = ClusterVersion(ClusterVersion::LATEST.0 + 1);
+        let supported = |process| (process == joiner(1, Vec::new()).process).then_some(next);
         let joined = after(&cluster(), &join(1, 1)).unwrap();
         assert_eq!(TopologyChange::next_version(&joined, supported), None);
         let left = after(&joined, &TopologyChange::Leave { node: id(1) }).unwrap();
@@ -162,7 +159,7 @@ mod tests {
     /// Every later release must read these bytes, so never regenerate them.
     #[test]
     fn a_stored_topology_with_one_is_read_whole() {
-        let expected = after(&cluster(), &join(1, 1)).unwrap();
+        let expected = after(&cluster().at_version(ClusterVersion::V5), &join(1, 1)).unwrap();
         assert_eq!(Topology::decode(include_bytes!("../../fixtures/topology-v5.bin")), Ok(expected));
     }
 }

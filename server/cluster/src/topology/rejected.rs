@@ -142,16 +142,6 @@ pub enum Rejected {
     /// Without it nobody could elect a leader: it is alone, or its part is being changed before another's.
     #[error("ERR Node {0} is the last voter of the metadata group")]
     LastVoter(NodeId),
-    /// The change belongs to a later cluster version.
-    #[error(
-        "ERR This needs cluster version {needed}, and the cluster is at version {current}. Upgrade all nodes first"
-    )]
-    VersionTooLow {
-        /// The version that introduced the change.
-        needed: ClusterVersion,
-        /// The cluster's version.
-        current: ClusterVersion,
-    },
     /// A member may run a release that lacks the version.
     #[error("ERR Node {node} has not confirmed that it supports cluster version {version}")]
     VersionUnconfirmed {

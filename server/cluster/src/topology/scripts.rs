@@ -63,13 +63,13 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ProposalId;
     use super::super::arbitrary::{after, copied, node_id};
-    use super::super::{ClusterVersion, ProposalId, Rejected};
     use super::*;
     use crate::topology::{Proposal, TopologyChange};
 
     fn cluster() -> Topology {
-        copied().at_version(ClusterVersion::V5)
+        copied()
     }
 
     fn change(flush: bool, texts: &[&[u8]]) -> TopologyChange {
@@ -77,11 +77,9 @@ mod tests {
     }
 
     #[test]
-    fn scripts_are_bounded_and_need_version_5() {
+    fn scripts_are_bounded() {
         let load = change(false, &[b"a", &vec![0; BYTES_MAX], b"a", b"b"]);
         assert_eq!(after(&cluster(), &load).unwrap().scripts.texts.concat(), b"ab");
-        let early = after(&copied().at_version(ClusterVersion::V4), &load);
-        assert!(matches!(early, Err(Rejected::VersionTooLow { .. })));
         let mut records = ScriptRecords::default();
         assert_eq!((0..2 * COUNT_MAX).filter(|n| records.add(&n.to_be_bytes())).count(), COUNT_MAX);
     }

@@ -93,7 +93,6 @@ fn expire_tombstones(records: &mut UserRecords) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ClusterVersion;
     use super::super::arbitrary::{after, copied};
     use super::*;
     use crate::topology::TopologyChange;
@@ -112,7 +111,7 @@ mod tests {
     }
 
     fn cluster() -> Topology {
-        copied().at_version(ClusterVersion::V2)
+        copied()
     }
 
     #[test]

@@ -173,9 +173,6 @@ fn check(
             let slots = count(cluster.unassigned_slots(), "slot");
             return refuse(format!("{name} has {slots} without an owner; see `nuthatch doctor {name}`"));
         }
-        if cluster.info.number::<u32>("cluster_version") < Some(4) {
-            return refuse(format!("{name} is below cluster version 4; upgrade all its nodes"));
-        }
         if let Some(shard) = cluster.owners().find(|shard| !shard.primary.is_online()) {
             return refuse(format!(
                 "the primary {} is down; see `nuthatch status {name}`",

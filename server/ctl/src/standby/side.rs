@@ -236,14 +236,8 @@ impl Side {
 
     /// Commits the last step of a switchover, after which this cluster honours the read tokens of `old`.
     pub(super) async fn try_take_over(&mut self, next: Pair, old: &Self) -> Result<bool, Error> {
-        // Below cluster version 5, `old` stores none. It has this cluster's if a switchover made it active.
-        let own = self.contact.fields.number("history").filter(|_| self.pair.demotion != 0);
-        let history = old.contact.fields.number("history").or(own).unwrap_or(old.key()).to_string();
-        match self.try_set(next, &["HISTORY", &history]).await {
-            // A node of an older release, whose cluster has no history.
-            Err(error) if error.says("syntax error") => self.try_commit(next, None).await,
-            outcome => outcome,
-        }
+        let history = old.contact.fields.number("history").unwrap_or(old.key()).to_string();
+        self.try_set(next, &["HISTORY", &history]).await
     }
 
     async fn try_set(&mut self, next: Pair, rest: &[&str]) -> Result<bool, Error> {

@@ -23,7 +23,7 @@ use std::cell::Cell;
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::{CommandError, Handled, allocation, module};
+use super::{CommandError, Handled, allocation};
 use crate::base::json_dialect::JsonDialect;
 use crate::engine::locked::LockedSlots;
 use crate::store::context::Context;
@@ -41,7 +41,6 @@ pub(super) fn run(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    module::check_command(command, slots)?;
     let mark = reply.mark();
     let call = Call::new(cx, slots, args);
     let handled = if call.dialect.is_redis() {

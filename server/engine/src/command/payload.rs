@@ -14,7 +14,7 @@ use super::deadline::{expire_now, has_passed};
 use super::{CommandError, Handled, args};
 use crate::base::notice::Classes;
 use crate::engine::locked::LockedSlots;
-use crate::format::rdb::{self, BadPayload, Value, Version};
+use crate::format::rdb::{self, BadPayload, Version};
 use crate::store::context::Context;
 use crate::store::stamp::Used;
 use crate::store::tuning::EncodingNames;
@@ -102,9 +102,6 @@ pub(super) fn restore(
             rdb::printable(key)
         )),
     })?;
-    if let Value::Module(_) = value {
-        super::module::check_enabled(slots)?;
-    }
     let deadline = match ttl {
         0 => None,
         at if options.absolute => Some((-cx.wall_offset).apply(Timestamp(at))),

@@ -54,7 +54,6 @@ impl Engine {
         let other = Self::new(EngineOptions { databases: self.databases(), in_cluster: false, hash_seed })
             .with_compression_of(self);
         other.hash().align_queues_with(self.hash());
-        other.enable_module_types(self.hash().tuned.modules.is_enabled());
         load(&other).map(|loaded| (other, loaded))
     }
 

@@ -1,6 +1,6 @@
 //! The settings of JSON documents and Bloom filters.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use crate::base::json_dialect::JsonDialect;
 use crate::value::bloom::Parameters;
@@ -38,7 +38,6 @@ impl Default for ModuleTuning {
 /// The settings as commands on all threads read them.
 #[derive(Default)]
 pub(crate) struct TunedModules {
-    enabled: AtomicBool,
     source_dialect: AtomicUsize,
     json_max_bytes: AtomicUsize,
     bloom_max_bytes: AtomicUsize,
@@ -54,14 +53,6 @@ impl TunedModules {
         self.bloom_error_rate.store(tuning.bloom_error_rate.to_bits(), Relaxed);
         self.bloom_capacity.store(tuning.bloom_capacity, Relaxed);
         self.bloom_expansion.store(tuning.bloom_expansion, Relaxed);
-    }
-
-    pub(crate) fn enable(&self, enabled: bool) {
-        self.enabled.store(enabled, Relaxed);
-    }
-
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.enabled.load(Relaxed)
     }
 
     pub(crate) fn set_source_dialect(&self, dialect: JsonDialect) {

@@ -382,7 +382,6 @@ mod tests {
     fn made(make: &str, hash_seed: u64) -> Bench {
         let mut bench = Bench::new();
         bench.engine = Engine::new(EngineOptions { databases: 1, in_cluster: false, hash_seed });
-        bench.engine.enable_module_types(true);
         run(&mut bench, make, 0..600);
         bench
     }

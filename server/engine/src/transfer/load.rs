@@ -8,8 +8,8 @@ use crate::base::json_dialect::JsonDialect;
 use crate::engine::Engine;
 use crate::engine::locked::LockedSlots;
 use crate::format::libraries::Libraries;
+use crate::format::rdb::Value;
 use crate::format::rdb::file::{Decoded, INDEXES_FIELD, LoadError, Purpose, RdbReader};
-use crate::format::rdb::{Value, printable};
 use crate::store::context::Context;
 use crate::store::slot::{Gate, Place};
 use crate::transfer::pace::paced;
@@ -87,7 +87,7 @@ impl Engine {
         reader.skip_unsupported(wanted.known_only);
         let limits = self.hash().tuned.limits();
         while let Some(key) = reader.next_decoded(&limits, Purpose::Verify, &|_| true)? {
-            self.check_key(key.db, key.key, key.value, wanted)?;
+            self.check_key(key.db, key.value, wanted)?;
         }
         Ok(())
     }
@@ -96,27 +96,16 @@ impl Engine {
     fn check_key(
         &self,
         db: usize,
-        key: &[u8],
         value: Result<Value, LoadError>,
         wanted: Wanted,
     ) -> Result<Option<Value>, LoadError> {
         if db >= self.usable_databases() {
             return Err(LoadError::NoDatabase(db as u64));
         }
-        match value.and_then(|value| self.check_type(key, value)) {
+        match value {
             Err(LoadError::Unknown { .. }) if wanted.known_only => Ok(None),
             value => value.map(Some),
         }
-    }
-
-    fn check_type(&self, key: &[u8], value: Value) -> Result<Value, LoadError> {
-        if let Value::Module(module) = &value
-            && !self.hash().tuned.modules.is_enabled()
-        {
-            let place = format!("the key '{}', type {}", printable(key), module.kind().name());
-            return Err(LoadError::Unknown { what: "a type that needs cluster version 4", place });
-        }
-        Ok(value)
     }
 
     /// Puts a key where it belongs.
@@ -127,7 +116,7 @@ impl Engine {
         wanted: Wanted,
         loaded: &mut Loaded,
     ) -> Result<(), LoadError> {
-        let Some(value) = self.check_key(key.db, key.key, key.value, wanted)? else {
+        let Some(value) = self.check_key(key.db, key.value, wanted)? else {
             loaded.passed_over += 1;
             return Ok(());
         };

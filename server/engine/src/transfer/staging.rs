@@ -164,8 +164,7 @@ mod tests {
             let piece =
                 engine.walk_on(&mut engine.walk([slot]), &mut Vec::new(), || (), |_, (), _| Ok::<_, ()>(()));
             let sum = engine.audit_on(&mut crate::Audit::new([slot]), || ());
-            let copy = engine.export_slot(slot, 1 << 20, || (), |_, _| {});
-            assert_eq!([piece != Ok(0), sum.is_some(), copy.is_some(), engine.try_shut(slot)], [done; 4]);
+            assert_eq!([piece != Ok(0), sum.is_some(), engine.try_shut(slot)], [done; 3]);
         };
         let command = engine.open_slot(0, slot);
         all_are_done(false);

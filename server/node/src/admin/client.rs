@@ -181,7 +181,7 @@ pub(super) fn unblock(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         return queries::defer(call.session, ClientRequest::Unblock(call.args.into()), reply);
     }
     let clients = match &call.session.client.forwarded {
-        Some(caller) => call.node.clients.channels_of(id.cast_unsigned(), caller),
+        Some(_) => call.node.clients.channels_of(id.cast_unsigned()),
         None => Vec::from_iter(call.node.clients.get(id.cast_unsigned())),
     };
     reply.integer(i64::from(clients.iter().any(|client| client.unblock(with_error))));

@@ -53,7 +53,7 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let texts: Vec<_> = words.iter().map(text).collect();
     let pairs: Vec<_> = texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     // The entry node then completes what needs the metadata group (`shared`).
-    let is_shared = call.session.client.forwarded.is_some() && call.node.shares_configuration();
+    let is_shared = call.session.client.forwarded.is_some();
     if call.node.in_cluster() && pairs.iter().any(|(name, _)| Config::common_name(name).is_some()) {
         if !(is_shared && call.session.executing) {
             return super::defer_change(Change::ConfigSet, call.session);

@@ -9,7 +9,6 @@
 
 use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_cluster::routing::{Access, route};
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
@@ -19,7 +18,7 @@ use super::Call;
 use crate::clients::pubsub::{Kind, Stamp, confirm, words};
 use crate::clients::pushes::BYTES_MAX;
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::broadcast::{Sender, fits_one_call};
+use crate::cluster::metadata::broadcast::Sender;
 use crate::cluster::metadata::reattach::sole_shard;
 use crate::state::Node;
 use crate::state::redirect::Redirector;
@@ -159,11 +158,7 @@ pub(super) fn publish(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.count(call.node.pubsub.publish(channel, message));
     };
     let client = &call.session.client;
-    let is_current = || cluster.topology().version() >= ClusterVersion::V5;
-    if client.forwarded.is_some() && !fits_one_call(channel, message) && !is_current() {
-        return reply.error("ERR A message above 8 MiB needs cluster version 5; upgrade all nodes");
-    }
-    if client.forwarded.is_none() || (call.session.executing && !is_current()) {
+    if client.forwarded.is_none() {
         reply.count(call.node.pubsub.publish(channel, message));
         return cluster.broadcast().publish(Sender::Local, channel, message);
     }
@@ -198,7 +193,7 @@ pub(super) fn publish_in_shard(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     reply.count(call.node.pubsub.publish_in_shard(publication, channel, message));
     if let Some(cluster) = &call.node.cluster {
         let view = cluster.view();
-        let is_primary = !call.node.engine.is_passive() && view.topology.version() >= ClusterVersion::V5;
+        let is_primary = !call.node.engine.is_passive();
         let epoch = view.topology.shard_of(view.me).filter(|_| is_primary).map_or(0, |shard| shard.epoch.0);
         cluster.broadcast().publish(Sender::Shard { epoch }, channel, message);
     }

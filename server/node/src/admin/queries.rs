@@ -7,7 +7,6 @@ use std::collections::HashSet;
 
 use nuthatch_cluster::forwarding::control::Query;
 use nuthatch_cluster::forwarding::replies::Scanner;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use super::client_filter::Filter;
@@ -15,18 +14,12 @@ use super::info::share;
 use super::{Call, client};
 use crate::clients::channel_state;
 use crate::clients::tracking::invalidated_keys;
-use crate::state::Node;
 use crate::state::proxy::{ClientRequest, Kind, Request};
 use crate::state::session::{Replies, Session};
 
-/// Whether all members understand queries.
-pub(crate) fn are_enabled(node: &Node) -> bool {
-    node.cluster.as_ref().is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V5)
-}
-
 /// Whether the caller sees the clients of all proxy ports.
 pub(super) fn are_needed(call: &Call<'_>) -> bool {
-    call.session.proxy.is_some() && are_enabled(call.node)
+    call.session.proxy.is_some()
 }
 
 /// Leaves the rest of a command to the client's round, which inserts the reply here.

@@ -77,12 +77,6 @@ fn parse<'a>(call: &Call<'a>) -> Result<Request<'a>, String> {
 
 /// The options from now on: prefixes add to those that the client has.
 fn options(call: &Call<'_>, request: &Request<'_>) -> Result<Options, String> {
-    if request.redirect.is_some() && call.session.proxy.is_some() && !queries::are_enabled(call.node) {
-        return Err(
-            "ERR REDIRECT is not available on the proxy port below cluster version 5; use RESP3 (HELLO 3)"
-                .to_owned(),
-        );
-    }
     let clients = &call.node.clients;
     let find = |id| match call.session.proxy {
         Some(_) => clients.get_proxied(id).or_else(|| clients.stand_in(id, &call.session.client)),

@@ -164,9 +164,9 @@ impl Clients {
         client
     }
 
-    /// The channels of the client that `caller` knows by this ID. The IDs of older releases are local to their entry node.
-    pub(crate) fn channels_of(&self, id: u64, caller: &Forwarded) -> Vec<Arc<Client>> {
-        self.channels(|from| from.client == id && (id > PROXY_ID_MIN || from.link.entry == caller.link.entry))
+    /// The channels of the client with this ID.
+    pub(crate) fn channels_of(&self, id: u64) -> Vec<Arc<Client>> {
+        self.channels(|from| from.client == id)
     }
 
     /// The open channels of the selected clients.

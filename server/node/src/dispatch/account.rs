@@ -150,11 +150,12 @@ impl Account<'_> {
         if self.env.view.is_some() && is_redirection(reply) {
             let is_result = std::mem::take(&mut self.tally.is_script_error)
                 || spec.handler == Handler::Node(NodeCommand::Debug);
-            if is_result && self.env.thread.node.annotates(&self.session.client) {
-                self.session.client.annotate(&Annotation::Result);
-            } else if !is_result || self.session.client.forwarded.is_some() {
+            if !is_result {
                 self.session.fence();
                 return refused(self.env.thread, Some(spec), reply);
+            }
+            if self.session.client.forwarded.is_some() {
+                self.session.client.annotate(&Annotation::Result);
             }
         }
         let counted = self.env.thread.counters.command(spec);

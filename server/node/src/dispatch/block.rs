@@ -75,7 +75,7 @@ pub(super) fn run(
         let blocked = Blocked { wait, letterbox, took, stake, since: began, waited: session.wait.waited() };
         session.wait.progress = Some(Progress::Blocked(Box::new(blocked)));
         session.wait.resumption = None;
-        if rank.is_some() && batch.env.thread.node.annotates(&session.client) {
+        if rank.is_some() && session.client.forwarded.is_some() {
             session.client.push_with(|out, _| Annotation::Resumed.encode(out));
         }
         Ok(session.defer(Deferral::TakeOver(Link::Blocked)))

@@ -13,7 +13,6 @@ mod watch;
 use nuthatch_cluster::forwarding::control::Control;
 use nuthatch_cluster::forwarding::entry::{Part, Repeat};
 use nuthatch_cluster::forwarding::retry::Attempt;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Settings;
 use nuthatch_lua::Digest;
 use nuthatch_proto::command_table::{Flags, Handler, NodeCommand, ScriptCommand, TransactionCommand};
@@ -118,16 +117,6 @@ pub(super) fn add(
         Target::Alone(slot, kind) => (Some(slot), kind),
         Target::Split => (None, Kind::Plain),
     };
-    if let Some(version) = env.view.as_ref().map(|view| view.topology.version())
-        && version < ClusterVersion::V6
-    {
-        if session.client.listener.is_memcached() {
-            return Err(Refusal::MemcachedNeedsUpgrade);
-        }
-        if version < ClusterVersion::V4 {
-            return Err(Refusal::ProxyNeedsUpgrade);
-        }
-    }
     // The round and the channel each keep a copy.
     let node = &env.thread.node;
     let repeated = if slot.is_none() { split::repeated_bytes(session, command) } else { 0 };
@@ -194,7 +183,7 @@ fn note_script(node: &Node, proxy: &mut Proxy, script: ScriptCommand, args: Args
         let text = args.at(1 + usize::from(script == ScriptCommand::Load));
         let digest = Digest::of(text);
         // A SCRIPT LOAD reaches this node if it succeeds, but the other parts of a split transaction cannot wait for that.
-        if script != ScriptCommand::Load || is_split || !node.shares_configuration() {
+        if script != ScriptCommand::Load || is_split {
             owner::keep_script(node, digest, text);
         }
         proxy.scripts.extend((!proxy.scripts.contains(&digest)).then_some(digest));

@@ -97,12 +97,6 @@ pub(super) enum Refusal {
     IndexInTransaction,
     #[error("ERR This command is not available on the proxy port; send it to a node's own port")]
     NotOnProxy,
-    #[error("ERR The proxy port needs cluster version 4; upgrade all nodes and check cluster-max-version")]
-    ProxyNeedsUpgrade,
-    #[error(
-        "ERR The Memcached port needs cluster version 6; upgrade all nodes and check cluster-max-version"
-    )]
-    MemcachedNeedsUpgrade,
 }
 
 impl Refusal {

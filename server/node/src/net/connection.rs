@@ -26,7 +26,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::resp::Decoder;
 use tokio::task::{spawn_local, yield_now};
 
@@ -243,14 +242,7 @@ impl<'a> Connection<'a> {
 
     #[cold]
     fn may_get_multicasts(&self) -> bool {
-        self.session.client.forwarded.is_some()
-            && self.socket.input.len() == 0
-            && self
-                .thread
-                .node
-                .cluster
-                .as_ref()
-                .is_some_and(|cluster| cluster.topology().version() >= ClusterVersion::V6)
+        self.session.client.forwarded.is_some() && self.socket.input.len() == 0
     }
 
     /// Waits for requests or pushes, and runs one batch.

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::TimeShift;
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -79,7 +78,6 @@ fn is_primary(node: &Node) -> bool {
 fn needs_correction(node: &Node) -> bool {
     node.effects.clock.error().unsigned_abs() >= TOLERANCE_MS
         && is_primary(node)
-        && node.cluster.as_ref().is_none_or(|cluster| cluster.topology().version() >= ClusterVersion::V4)
         // It would put the replicas ahead of the last snapshot.
         && node.ending.last().stage != Stage::Final
 }

@@ -9,7 +9,7 @@ use nuthatch_acl::DEFAULT_USER;
 use nuthatch_cluster::placement::REPLICAS;
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::{
-    ClusterVersion, DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology, TopologyChange, property,
+    DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology, TopologyChange, property,
 };
 use nuthatch_config::Config;
 use nuthatch_proto::slot::SLOT_COUNT;
@@ -92,8 +92,7 @@ pub(crate) fn overridden(node: &Node, topology: &Topology) -> Vec<Overridden> {
             let counts = topology
                 .nodes_in_role(Role::Voter)
                 .map(|voter| topology.configured(voter.id, option).unwrap_or("0"));
-            let is_known = option == REPLICAS && topology.version() >= ClusterVersion::V4;
-            counts.map(str::to_owned).find(|count| is_known && *count != configured)
+            counts.map(str::to_owned).find(|count| option == REPLICAS && *count != configured)
         })?;
         Some(Overridden { option, configured, agreed })
     });
@@ -197,9 +196,6 @@ pub(crate) async fn watch_memcached_user(node: Arc<Node>, cluster: MetadataHandl
 
 fn unpublished(node: &Node, view: &View, at_startup: &[(&str, Option<String>)]) -> Vec<TopologyChange> {
     let mut changes = Vec::new();
-    if view.topology.version() < ClusterVersion::V4 {
-        return changes;
-    }
     for ((option, value), (_, original)) in configured(node).into_iter().zip(at_startup) {
         let change = |value: Option<&str>| TopologyChange::configured(view.me, option, value);
         if change(value.as_deref()) != change(view.topology.configured(view.me, option)) {
@@ -210,9 +206,7 @@ fn unpublished(node: &Node, view: &View, at_startup: &[(&str, Option<String>)]) 
     }
     let user = node.config.configured_value(MEMCACHED_USER).filter(|name| !name.is_empty());
     let change = |user| TopologyChange::configured(view.me, MEMCACHED_USER, user);
-    if view.topology.version() >= ClusterVersion::V7
-        && change(user.as_deref()) != change(view.topology.configured(view.me, MEMCACHED_USER))
-    {
+    if change(user.as_deref()) != change(view.topology.configured(view.me, MEMCACHED_USER)) {
         changes.push(change(user.as_deref()));
     }
     changes

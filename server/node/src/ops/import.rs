@@ -18,7 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, Shard, TopologyChange, property};
+use nuthatch_cluster::topology::{Property, Rejected, Shard, TopologyChange, property};
 use nuthatch_proto::ids::ShardId;
 use tokio::time::{sleep, timeout};
 
@@ -39,12 +39,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// How long replicas may take to have the last of it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
-const PROPOSAL_RETRY: Duration = Duration::from_secs(1);
-
-/// The change that sets or clears the imported replication ID, if one is needed and the cluster version allows it.
+/// The change that sets or clears the imported replication ID, if one is needed.
 fn change_replid(view: &View, shard: ShardId, replid: Option<&str>) -> Option<TopologyChange> {
-    let topology = &view.topology;
-    (topology.version() >= ClusterVersion::V5 && property::imported_replid(topology, shard) != replid)
+    (property::imported_replid(&view.topology, shard) != replid)
         .then(|| Property::ImportedReplid(shard, replid.map(str::to_owned)).into())
 }
 
@@ -94,22 +91,7 @@ fn source(view: &View) -> Option<Primary> {
 /// Follows whom the cluster has agreed on, for as long as the node runs.
 pub(crate) async fn obey(node: Arc<Node>) {
     let Some(cluster) = &node.cluster else { return };
-    tokio::join!(follow_topology(&node, cluster), set_replid_after_upgrade(&node, cluster));
-}
-
-/// A link that came up below cluster version 5 could not store its history.
-async fn set_replid_after_upgrade(node: &Node, cluster: &MetadataHandle) {
-    let _ = cluster.subscribe().wait_for(|view| view.topology.version() >= ClusterVersion::V5).await;
-    while node.role.is_linked() {
-        let replid = node.role.primary_replid().clone();
-        if set_replid(cluster, &replid).await.is_ok() {
-            return;
-        }
-        sleep(PROPOSAL_RETRY).await;
-    }
-}
-
-async fn follow_topology(node: &Node, cluster: &MetadataHandle) {
+    let node = &*node;
     let mut views = cluster.subscribe();
     loop {
         let view = Arc::clone(&views.borrow_and_update());

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, TopologyChange, property};
+use nuthatch_cluster::topology::{Property, Rejected, TopologyChange, property};
 use nuthatch_engine::record;
 use nuthatch_search::{Definitions, Edit, Error, Growth, Schema};
 
@@ -101,11 +101,6 @@ fn send(node: &Node, db: usize, edit: &Edit) {
     }
 }
 
-fn check_version(cluster: &MetadataHandle, needed: ClusterVersion) -> Result<(), String> {
-    let current = cluster.topology().version();
-    if current < needed { Err(Rejected::VersionTooLow { needed, current }.to_string()) } else { Ok(()) }
-}
-
 /// Commits a client's edit in a cluster. The error is the reply.
 pub(crate) async fn propose(
     node: &Node,
@@ -113,9 +108,6 @@ pub(crate) async fn propose(
     db: usize,
     edit: &Edit,
 ) -> Result<(), String> {
-    if !matches!(edit, Edit::Create(_) | Edit::Drop { .. }) {
-        check_version(cluster, ClusterVersion::V7)?;
-    }
     // On an outdated topology, this edit could seem to change nothing.
     if let Edit::UpdateAlias { .. } = edit {
         cluster.commit(vec![Property::Barrier.into()]).await.map_err(|error| error.to_string())?;
@@ -151,10 +143,7 @@ async fn update(
         if new == old {
             return Ok(());
         }
-        // The leader would drop a premature proposal without an answer.
-        let needed = if new.aliases().next().is_some() { ClusterVersion::V7 } else { ClusterVersion::V6 };
-        check_version(cluster, needed).map_err(|error| ProposeError::Rejected(Rejected::Other(error)))?;
-        for changes in proposals(&old, &new, topology.version()) {
+        for changes in proposals(&old, &new) {
             match cluster.commit(changes).await {
                 Err(ProposeError::Rejected(_)) if cluster.topology().changed() != topology.changed() => {
                     continue 'attempts;
@@ -169,31 +158,27 @@ async fn update(
     Err(ProposeError::Busy)
 }
 
-/// The proposals that turn `old` into `new`. From cluster version 7 on there is one, unless it would be too long.
-fn proposals(old: &Definitions, new: &Definitions, version: ClusterVersion) -> Vec<Vec<TopologyChange>> {
+/// The proposals that turn `old` into `new`. There is one, unless it would be too long.
+fn proposals(old: &Definitions, new: &Definitions) -> Vec<Vec<TopologyChange>> {
     fn keyed((db, text): (usize, &str)) -> ((usize, &str), &str) {
         ((db, text.split(' ').nth(1).unwrap_or_default()), text)
     }
     let [before, after] = [old, new].map(|all| BTreeMap::from_iter(all.texts().map(keyed)));
-    let has_conditions = version >= ClusterVersion::V7;
     let set = |(db, name): (usize, &str), text: Option<&str>| {
-        let expected = before.get(&(db, name)).filter(|_| has_conditions);
+        let expected = before.get(&(db, name));
         let condition = expected.map(|&text| Property::SearchCondition(db, name.to_owned(), text.to_owned()));
         let change = Property::SearchIndex(db, name.to_owned(), text.map(str::to_owned));
         Vec::from_iter(condition.into_iter().chain([change]).map(TopologyChange::from))
     };
     // An alias is removed before its index, and added after it.
-    let mut phases = [Vec::new(), Vec::new()];
-    for (key, text) in old.texts().rev().map(keyed) {
-        if after.get(&key).is_none_or(|&next| next != text && !has_conditions) {
-            phases[0].push(set(key, None));
-        }
+    let mut names = Vec::new();
+    for (key, _) in old.texts().rev().map(keyed).filter(|(key, _)| !after.contains_key(key)) {
+        names.push(set(key, None));
     }
     for (key, text) in new.texts().map(keyed).filter(|(key, text)| before.get(key) != Some(text)) {
-        // Without a condition, an earlier proposal must have freed the name.
-        phases[usize::from(!has_conditions)].push(set(key, Some(text)));
+        names.push(set(key, Some(text)));
     }
-    phases.iter().flat_map(|phase| phase.chunks(NAMES_PER_PROPOSAL)).map(<[_]>::concat).collect()
+    names.chunks(NAMES_PER_PROPOSAL).map(<[_]>::concat).collect()
 }
 
 /// Gives a cluster node's engine the indexes of the topology.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::topology::{ClusterVersion, LibraryUpdate, Rejected, Topology, TopologyChange};
+use nuthatch_cluster::topology::{LibraryUpdate, Rejected, Topology, TopologyChange};
 use nuthatch_engine::libraries::{self, Conflicts, Edit, Libraries};
 use nuthatch_engine::{Unit, record};
 use nuthatch_lua::{LOAD_TIMEOUT, RELOAD_TIMEOUT, Update};
@@ -127,9 +127,6 @@ pub(crate) async fn propose(
         let next = next.and_then(|changes| prepare(node, &changes, conflicts).map(|_| changes));
         // A refusal is proposed too, without updates: this node may not have heard of the last edit yet.
         let updates = next.as_ref().cloned().unwrap_or_default();
-        if updates.is_empty() && topology.version() < ClusterVersion::V3 {
-            return next.map(drop);
-        }
         let change = TopologyChange::SetLibraries { expected: topology.libraries().revision, updates };
         // The leader would drop an oversized or premature proposal without an answer.
         if let Some(Err(rejected)) = topology.rehearse([&change]).pop() {

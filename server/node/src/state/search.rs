@@ -75,7 +75,7 @@ pub(crate) struct Search {
     pub(crate) began: Duration,
     /// The engine's count when the job began. A slot that comes or goes meanwhile would be seen in part.
     pub(crate) gate_changes: u64,
-    /// What the entry node has asked for, from cluster version 7 on.
+    /// What the entry node has asked for.
     pub(crate) share: Option<(SlotSet, Round)>,
 }
 

@@ -20,9 +20,9 @@ use super::secret::{InvalidSecret, Secret};
 
 const SECRET_HEADER: &str = "nuthatch-secret";
 const CREDENTIALS_HEADER: &str = "nuthatch-credentials-bin";
-/// Present if the caller's cluster has more than one node. Releases before cluster version 4 ignore it.
+/// Present if the caller's cluster has more than one node.
 pub(crate) const MEMBER_HEADER: &str = "nuthatch-member";
-/// Present unless a call is [`with_logins`], which may be none. Releases before cluster version 7 never send it.
+/// Present unless a call is [`with_logins`], which may be none.
 const NO_LOGIN_HEADER: &str = "nuthatch-no-login";
 
 /// `masterauth` and `requirepass`.

@@ -323,7 +323,7 @@ mod tests {
             self.2.clone()
         }
         fn request(&self, messages: Vec<RaftMessage>) -> RaftRequest {
-            RaftRequest { messages, ..RaftRequest::default() }
+            RaftRequest { gated_messages: messages, ..RaftRequest::default() }
         }
         fn unreachable(&self, receiver: RaftId) {
             self.note(format!("{receiver} unreachable"));

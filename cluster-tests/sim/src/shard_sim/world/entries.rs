@@ -15,8 +15,9 @@ pub(crate) fn run(seed: u64, options: entry_sim::Options) -> Result<Report, Viol
     let mut world =
         World::new(seed, Options { disks: options.disks, trace: options.trace, ..Options::default() });
     world.clients.truncate(1);
-    if options.mistake != Some(Mistake::NoBarrier) {
-        world.metadata.set_version(ClusterVersion::V5);
+    if options.mistake == Some(Mistake::NoBarrier) {
+        // It stores no epoch that began from disk.
+        world.metadata.set_version(ClusterVersion::V4);
     }
     let mut entries = Entries::new(seed, options, &world);
     let outcome = world.run_to_rest(&mut |world| entries.step(world.now, world));

@@ -146,8 +146,7 @@ impl History {
         }
 
         // The proxy port hides planned changes from the clients that stay connected.
-        let is_hidden =
-            is_proxied && allowance.disruption < Disruption::Crash && self.errors.is_empty();
+        let is_hidden = is_proxied && allowance.disruption < Disruption::Crash && self.errors.is_empty();
         let was_disconnected = allowance.disconnects_subscribers && !self.errors.is_empty();
         let is_calm = (allowance.disruption == Disruption::None && !was_disconnected) || is_hidden;
         let mut messages = messages.clone();

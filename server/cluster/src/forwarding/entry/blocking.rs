@@ -5,11 +5,10 @@
 
 use nuthatch_proto::ids::Epoch;
 
-use super::{Channel, Channels, Event, Halt, Host, Pipe, Routes};
+use super::{Channel, Channels, Event, Host, Pipe, Routes};
 use crate::forwarding::annotation::Waiter;
 use crate::forwarding::control::{CANCEL, Control, FINISH};
 use crate::replication::timing::Time;
-use crate::topology::ClusterVersion;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Waits {
@@ -47,8 +46,6 @@ pub enum Drain {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cancellation {
-    /// Before cluster version 5, owners neither resume nor cancel a command.
-    Unsupported,
     Possible,
     Sent,
 }
@@ -85,11 +82,10 @@ impl Blocking {
         routes: &Routes,
         is_retry: bool,
     ) {
-        let is_supported = routes.topology.version() >= ClusterVersion::V5;
-        self.cancellation = if is_supported { Cancellation::Possible } else { Cancellation::Unsupported };
+        self.cancellation = Cancellation::Possible;
         self.epoch = routes.sole_primary.filter(|_| self.waits == Waits::ForKeys).map(|(_, epoch)| epoch);
         self.sent = channels.host.now();
-        if is_supported && is_retry {
+        if is_retry {
             let blocked = self.waiter.as_ref().map(|waiter| (waiter.rank, waiter.stream_ids.as_args()));
             let resume = Control::Resume { waited_ms: self.sent.since(self.since), blocked };
             channels.open[index].pipe.write(&resume.encode());
@@ -105,26 +101,16 @@ impl Blocking {
     }
 
     fn must_end(&self, caller: Caller) -> bool {
-        let ends_early = self.waits == Waits::ForKeys && self.cancellation != Cancellation::Unsupported;
         caller.input != Input::Open
             || caller.drain == Drain::Overdue
-            || (ends_early && caller.drain == Drain::Begun)
+            || (self.waits == Waits::ForKeys && caller.drain == Drain::Begun)
     }
 
-    pub(super) fn cancel_if_due<H: Host>(
-        &mut self,
-        channel: &Channel<H>,
-        caller: Caller,
-    ) -> Result<(), Halt> {
-        match self.cancellation {
-            Cancellation::Unsupported if self.must_end(caller) => return Err(Halt::Disconnect),
-            Cancellation::Possible if self.must_end(caller) => {
-                channel.pipe.write(if caller.input == Input::HalfClosed { FINISH } else { CANCEL });
-                self.cancellation = Cancellation::Sent;
-            }
-            Cancellation::Unsupported | Cancellation::Possible | Cancellation::Sent => {}
+    pub(super) fn cancel_if_due<H: Host>(&mut self, channel: &Channel<H>, caller: Caller) {
+        if self.cancellation == Cancellation::Possible && self.must_end(caller) {
+            channel.pipe.write(if caller.input == Input::HalfClosed { FINISH } else { CANCEL });
+            self.cancellation = Cancellation::Sent;
         }
-        Ok(())
     }
 
     /// `WAIT` goes to several channels, and each is cancelled by itself.

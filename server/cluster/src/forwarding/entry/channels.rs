@@ -14,7 +14,6 @@ use super::writes::{FormerWrites, Writes};
 use super::{Attached, End, Event, FIRST_SLOT, Halt, Host, Membership, Pipe, Routes};
 use crate::forwarding::control::{Control, SubscriptionKind};
 use crate::forwarding::receipts::ShardEpoch;
-use crate::topology::ClusterVersion;
 
 /// What commands on the entry node have made of the client.
 #[derive(Debug, Default)]
@@ -380,7 +379,7 @@ impl<H: Host> Channels<H> {
         // A primary that is replaced while it runs was paused or cut off, and so were its own clients.
         let was_cut_off = channel.node == routes.me && has_successor && !routes.has_handed_over(&old);
         let was_paused = channel.pipe.was_paused();
-        let can_ask = routes.sole_primary.is_some() && routes.topology.version() >= ClusterVersion::V6;
+        let can_ask = routes.sole_primary.is_some();
         if was_paused {
             self.paused_in.get_or_insert(old.epoch);
         }

@@ -184,7 +184,7 @@ impl Progress {
         index: usize,
     ) -> Result<Outcome, Halt> {
         let Some(blocking) = &mut self.blocking else { return channels.receive(index) };
-        blocking.cancel_if_due(&channels.open[index], self.caller)?;
+        blocking.cancel_if_due(&channels.open[index], self.caller);
         loop {
             match channels.open[index].next(&mut channels.host, &mut channels.kept) {
                 Ok(Received::Outcome(outcome)) => {

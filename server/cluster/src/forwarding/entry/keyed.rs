@@ -157,10 +157,7 @@ impl<H: Host> Keyed<H> {
         // Each shard has its own log, so the channels can share the ID.
         let id = u128::from(channels.id()) << 64 | u128::from(channels.attempts);
         for (part, attempt) in self.parts.all.iter_mut().zip(&self.parts.attempts).skip(self.ended) {
-            let shard = routes
-                .topology
-                .owner(attempt.slot)
-                .filter(|shard| Stamp::applies_to(&routes.topology, shard));
+            let shard = routes.topology.owner(attempt.slot).filter(|shard| Stamp::applies_to(shard));
             let Some((index, shard)) = part.channel.zip(shard) else { continue };
             let stamped = &mut channels.open[index].stamped;
             if let Stamped::No = stamped {

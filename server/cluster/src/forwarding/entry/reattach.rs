@@ -13,7 +13,6 @@ use crate::forwarding::control::Control;
 use crate::forwarding::receipts::ShardEpoch;
 use crate::forwarding::replies::{elements, string};
 use crate::replication::timing::Time;
-use crate::topology::ClusterVersion;
 
 pub(super) struct Move {
     primary: NodeId,
@@ -89,7 +88,7 @@ impl Move {
     /// Whether a subscriber can have missed messages unless the new primary still holds writes.
     fn needs_hold<H: Host>(&self, channels: &Channels<H>, routes: &Routes) -> Result<bool, Halt> {
         let Some((old, Attached::Subscriptions)) = channels.attachment else { return Ok(false) };
-        if !channels.profile.is_subscribed || routes.topology.version() < ClusterVersion::V6 {
+        if !channels.profile.is_subscribed {
             return Ok(false);
         }
         let was_paused = channels.paused_in.is_some();

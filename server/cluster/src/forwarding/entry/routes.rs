@@ -9,7 +9,7 @@ use nuthatch_proto::slot::Slot;
 
 use crate::forwarding::receipts::ShardEpoch;
 use crate::topology::property::codec::read::lossless_since;
-use crate::topology::{ClusterVersion, GroupId, Layout, RaftId, Shard, Topology};
+use crate::topology::{GroupId, Layout, RaftId, Shard, Topology};
 
 /// Its owner counts the subscribers of all proxy ports. In the single layout it stands for every slot.
 pub const FIRST_SLOT: Slot = Slot::new(0).expect("0 is a slot");
@@ -19,8 +19,7 @@ pub type Membership = (GroupId, Option<RaftId>);
 
 /// The only shard, if the state of proxy clients follows its primary.
 pub fn sole_shard(topology: &Topology) -> Option<&Shard> {
-    let applies = topology.version() >= ClusterVersion::V5 && topology.layout() == Layout::Single;
-    topology.owner(FIRST_SLOT).filter(|_| applies)
+    topology.owner(FIRST_SLOT).filter(|_| topology.layout() == Layout::Single)
 }
 
 pub struct Routes {
@@ -33,7 +32,7 @@ pub struct Routes {
     pub(super) ranges: Vec<(Slot, Slot, NodeId)>,
     /// A slot of this node's shard, if that has any. Its owner answers commands without keys.
     pub home: Slot,
-    /// The primary of the single layout from cluster version 5 on. It orders all messages.
+    /// The primary of the single layout. It orders all messages.
     pub sole_primary: Option<(NodeId, Epoch)>,
     are_gates_open: Cell<bool>,
 }

@@ -9,7 +9,7 @@ use super::super::record::{PersistBatch, ValueKey};
 use super::super::{Event, TICK_MS};
 use super::*;
 use crate::topology::arbitrary::{joiner, node_id};
-use crate::topology::{ClusterVersion, Outcome, Profile, TopologyChange};
+use crate::topology::{ClusterVersion, Outcome, TopologyChange};
 
 const GROUP: GroupId = GroupId([9; 16]);
 
@@ -609,16 +609,6 @@ fn a_version_beyond_this_build_halts_the_machine_also_after_a_restart() {
     group.run();
     group.restart(1);
     assert_eq!(group.at(1).halt().map(|halt| &halt.cause), Some(&DecodeError::TooNew(later)));
-}
-
-#[test]
-fn a_change_of_a_later_version_stays_out_of_the_log() {
-    let mut group = Group::default();
-    group.add(PersistBatch::found(GROUP, joiner(1, Vec::new()), ClusterVersion::V1), 1);
-    let last = group.at(1).status().last;
-    let change = TopologyChange::SetProfile { node: node_id(1), profile: Profile::default() };
-    assert_eq!(group.propose(1, vec![change]), Err(ProposeError::Busy));
-    assert_eq!(group.at(1).status().last, last);
 }
 
 /// Commits a change, and then puts the voter's disk back to before it.

@@ -46,7 +46,6 @@ impl Topology {
 
     /// Makes the change to a draft, which is thrown away if this fails half-way.
     pub(crate) fn perform(&mut self, index: LogIndex, change: &TopologyChange) -> Result<(), Rejected> {
-        self.check_version(change)?;
         let ends_order = Order::is_ended_by(self, change);
         self.make(index, change)?;
         if ends_order {

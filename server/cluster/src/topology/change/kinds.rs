@@ -151,7 +151,7 @@ pub enum TopologyChange {
         value: Option<String>,
     },
     /// A member gives up its own shard, or its place in another, and copies a primary's; not in sync yet (CLUSTER
-    /// REPLICATE). The proposer vouches that it has no keys. From cluster version 4, a replica that names itself becomes
+    /// REPLICATE). The proposer vouches that it has no keys. A replica that names itself becomes
     /// the empty primary of a new shard.
     Replicate {
         /// Who is to copy.

@@ -206,8 +206,8 @@ mod tests {
     use nuthatch_proto::ids::ReplicationOffset;
     use proptest::prelude::*;
 
+    use super::super::super::CopyReport;
     use super::super::super::arbitrary::{after, any_topology, copied, grow, joiner, node_id, shard_id};
-    use super::super::super::{ClusterVersion, CopyReport};
     use super::*;
     use crate::topology::TopologyChange;
     use crate::topology::property::codec::read::recovered_in;
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn the_next_epoch_is_a_barrier_unless_the_primary_still_runs() {
-        let old = copied().at_version(ClusterVersion::V5);
+        let old = copied();
         let barrier = |left: &[_]| recovered_in(&rebuild(&old, left).topology, shard_id(1));
         assert_eq!(barrier(&[(1, false, 9)]), Epoch(0));
         assert_eq!(barrier(&[(1, true, 0), (2, false, 5), (3, false, 5)]), Epoch(2));
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn an_outdated_disk_copy_does_not_bring_the_shard_back() {
-        let old = copied().at_version(ClusterVersion::V2);
+        let old = copied();
         let shard = old.shard(shard_id(1)).unwrap();
         let copy = CopyReport {
             shard: shard.id,

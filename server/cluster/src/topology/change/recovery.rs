@@ -19,7 +19,7 @@ use crate::replication::durability::{Durability, Policy};
 impl Topology {
     /// Records the disk copy of an in-sync member that has restarted. Returns `false` if the copy does not count.
     pub(super) fn note_copy(&mut self, node: NodeId, copy: CopyReport) -> bool {
-        // Voters of version 1 do not see the report, and all voters must reach the same state.
+        // Old entries are replayed, and all voters must reach the same state.
         if self.version() < ClusterVersion::V2 {
             return false;
         }
@@ -130,7 +130,7 @@ mod tests {
 
     /// Node 1 is the primary, node 2 is in sync, node 3 is not.
     fn cluster() -> Topology {
-        copied().at_version(ClusterVersion::V2)
+        copied()
     }
 
     fn shard(topology: &Topology) -> &Shard {
@@ -210,7 +210,9 @@ mod tests {
     #[test]
     fn a_copy_counts_for_nothing_at_version_1_or_from_another_history() {
         let foreign = CopyReport { history: LogIndex(77), ..copy(1, 5, true) };
-        for (topology, copy) in [(copied(), copy(1, 5, true)), (cluster(), foreign)] {
+        for (topology, copy) in
+            [(cluster().at_version(ClusterVersion::V1), copy(1, 5, true)), (cluster(), foreign)]
+        {
             assert_eq!(shard(&back(&topology, 1, copy)), shard(&restart(&topology, 1)));
         }
     }
@@ -247,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_barrier_fits_beside_full_settings_and_ends_with_its_shard() {
-        let mut full = restart(&cluster().at_version(ClusterVersion::V5), 2);
+        let mut full = restart(&cluster(), 2);
         full.settings.extend((0..MAX_MEMBER_SETTINGS).map(|number| (format!("shared {number}"), "1".into())));
         let mut recovered = back(&full, 1, copy(1, 5, false));
         assert_eq!(recovered_in(&recovered, shard_id(1)), Epoch(2));

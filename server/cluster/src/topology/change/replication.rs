@@ -43,6 +43,7 @@ impl Topology {
         let target = self.shard_of(primary).ok_or(Rejected::UnknownNode(primary))?;
         let own = self.shard_of(node).ok_or(Rejected::UnknownNode(node))?;
         if node == primary {
+            // Old entries are replayed, and all voters must reach the same state.
             let may_detach = own.has_replica(node) && self.version() >= ClusterVersion::V4;
             return if may_detach { self.detach(index, node) } else { Err(Rejected::ReplicateMyself) };
         }

@@ -244,22 +244,6 @@ fn order_text(order: Order) -> String {
     }
 }
 
-/// The cluster version that a setting needs if it is not an option and did not decode.
-pub(crate) fn min_version(key: &str) -> ClusterVersion {
-    match key {
-        _ if is_search_condition(key) => ClusterVersion::V7,
-        _ if is_search_index(key) => ClusterVersion::V6,
-        HISTORY => ClusterVersion::V5,
-        _ if after(SHARD, key).is_some_and(|rest| rest.ends_with(HANDOVERS) || rest.ends_with(RECOVERED)) => {
-            ClusterVersion::V5
-        }
-        _ if after(SHARED, key).is_some() => ClusterVersion::V5,
-        PAIR | SEEDS => ClusterVersion::V4,
-        _ if is_scoped(key) => ClusterVersion::V4,
-        _ => ClusterVersion::V1,
-    }
-}
-
 impl TopologyChange {
     /// The pair that it sets; `Some(None)` for a malformed one.
     pub(crate) fn new_pair(&self) -> Option<Option<Pair>> {
@@ -317,9 +301,9 @@ impl Topology {
 
     /// Stores [`Property::Recovered`]. It cannot be refused, because it does not count against the limit of settings.
     pub(in crate::topology) fn set_recovered(&mut self, shard: ShardId, epoch: Epoch) {
-        let property = Property::Recovered(shard, epoch);
-        if self.version() >= property.min_version()
-            && let (key, Some(value)) = encode(&property)
+        // Old entries are replayed, and all voters must reach the same state.
+        if self.version() >= ClusterVersion::V5
+            && let (key, Some(value)) = encode(&Property::Recovered(shard, epoch))
         {
             self.settings.insert(key, value);
         }

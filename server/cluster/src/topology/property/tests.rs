@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::codec::read::*;
 use super::*;
 use crate::topology::arbitrary::{after, alone, copied, node_id};
-use crate::topology::{ClusterVersion, Outcome, Proposal, ProposalId};
+use crate::topology::{Outcome, Proposal, ProposalId};
 
 const NODE: NodeId = NodeId([0xab; 20]);
 const SHARD: ShardId = ShardId([0xab; 20]);
@@ -65,12 +65,11 @@ fn proposal(change: TopologyChange) -> Proposal {
 }
 
 #[test]
-fn each_property_is_sent_gated_and_stored_as_its_setting() {
-    let topology = alone().at_version(ClusterVersion::V7);
+fn each_property_is_sent_and_stored_as_its_setting() {
+    let topology = alone();
     for (property, key, value) in fixtures() {
         let typed = TopologyChange::Set(property);
         let setting = TopologyChange::Config { key, value };
-        assert_eq!(typed.min_version(), setting.min_version(), "{typed:?}");
         assert_eq!(after(&topology, &typed).unwrap().encode(), after(&topology, &setting).unwrap().encode());
         let bytes = proposal(setting).encode();
         assert_eq!(proposal(typed.clone()).encode(), bytes);
@@ -90,7 +89,7 @@ fn settings_obey_the_rules_of_their_properties_however_they_are_written() {
     let pair_changed = Some("TRYAGAIN The cluster's standby role has changed meanwhile");
     let no_import = Some("ERR A cluster cannot be a standby and run CLUSTER IMPORT at the same time");
     let config = |key: &str, value: &str| codec::decode(key.to_owned(), Some(value.to_owned()));
-    let mut topology = copied().at_version(ClusterVersion::V4);
+    let mut topology = copied();
     for (change, error) in [
         (config("standby", "nonsense"), Some("ERR Invalid standby role")),
         (config("standby", "1 standby 2 7 8 4 0 9 0 0"), pair_changed),

@@ -1,4 +1,4 @@
-//! The record that precedes the changes of one request to several slots or databases. Needs cluster version 4.
+//! The record that precedes the changes of one request to several slots or databases.
 //!
 //! ```text
 //! group   13 | head | database 0 | slot of the first change 2 | subkind 0 | bytes of the changes 8

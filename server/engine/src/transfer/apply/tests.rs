@@ -18,11 +18,12 @@ use self::commands::{Command, DATABASES, Swarm, TAGS};
 use super::{Divergence, Unapplied};
 use crate::format::record::{Malformed, Record, append};
 use crate::store::slot::Place;
+use crate::testing::slot_records;
 use crate::testing::{printed, row};
 use crate::value::Limits;
 use crate::{
     Among, Chart, Context, DatabaseStats, Effect, EffectSink, Engine, Evicted, Eviction, First, Mailbox,
-    NoEffects, Outcome, Places, Rng, SlotCopy, Stats, Tuning, Wait,
+    NoEffects, Outcome, Places, Rng, Stats, Tuning, Wait,
 };
 
 /// A primary's log.
@@ -242,18 +243,12 @@ impl Pair {
 
     /// The copy takes a slot anew, wherever it stands otherwise.
     fn copy_slot(&mut self, slot: Slot) {
-        let mut pieces = Vec::new();
-        let take = |db: usize, piece: Vec<u8>| pieces.push((db, piece));
-        let from = self.primary.engine.export_slot(slot, usize::MAX, || self.log.len(), take);
-        let from = from.expect("no limit");
+        let records = slot_records(&self.primary.engine, slot);
         self.copy.with(&Nothing, self.now, |engine, cx| {
-            let mut copy = SlotCopy::new(slot);
-            for (db, piece) in pieces {
-                engine.import_piece(cx, &mut copy, db, &piece).expect("the primary wrote it");
-            }
-            engine.replace_slot(cx, copy);
+            engine.clear_slot(cx, slot);
+            assert_eq!(engine.apply(cx, &records), Ok(records.len()));
         });
-        self.copied.insert(slot, from);
+        self.copied.insert(slot, self.log.len());
         self.history.push(format!("slot {slot} is copied"));
     }
 

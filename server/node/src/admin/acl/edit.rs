@@ -119,8 +119,7 @@ impl<'a> Edit<'a> {
             let updates = node.users.updates(|table| self.plan(node, table, definitions))?;
             let change = TopologyChange::SetUsers { updates };
             // The leader would drop these without an answer.
-            if let [Err(rejected @ (Rejected::VersionTooLow { .. } | Rejected::UsersTooLarge(_)))] =
-                &cluster.topology().rehearse([&change])[..]
+            if let [Err(rejected @ Rejected::UsersTooLarge(_))] = &cluster.topology().rehearse([&change])[..]
             {
                 return Err(rejected.to_string());
             }

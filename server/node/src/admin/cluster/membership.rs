@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{ClusterVersion, NodeState, Rejected, TopologyChange};
+use nuthatch_cluster::topology::{NodeState, Rejected, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use tokio::time::sleep;
@@ -93,9 +93,6 @@ async fn detach(call: &Call<'_>, view: &View) -> Result<(), Refusal> {
     if view.topology.shard_of(view.me).is_some_and(|shard| shard.primary.node == view.me) {
         return Ok(());
     }
-    if view.topology.version() < ClusterVersion::V4 {
-        return Err("ERR NO ONE needs cluster version 4; upgrade all nodes first".to_owned());
-    }
     if call.node.is_single() {
         return Err("ERR With cluster-layout single there is one primary; use `nuthatch remove`".to_owned());
     }
@@ -126,9 +123,6 @@ pub(super) async fn accept_copy(call: &Call<'_>) -> Result<(), Refusal> {
         );
     }
     let change = TopologyChange::AcceptCopy { shard: shard.id, epoch: shard.epoch, member };
-    // A leader of cluster version 1 cannot decode the change, so it could not say why it refuses.
-    let verdict = view.topology.rehearse([&change]).into_iter().collect::<Result<(), Rejected>>();
-    verdict.map_err(|rejected| rejected.to_string())?;
     make(call, change).await?;
     tracing::warn!(shard = %shard.id, offset = report.offset.0, "CLUSTER ACCEPT-COPY: writes that this copy lacks are lost");
     Ok(())

@@ -100,7 +100,7 @@ async fn submit(call: &Call<'_>, request: &Request) -> Result<Option<String>, Re
             Err(error) => return Err(error.to_string()),
         }
     }
-    // The leader would fail it over too, but later, and not if it runs an older release.
+    // The leader would fail it over too, but later.
     if let &Request::Drain(node) = request
         && let Err(error) = call.handle.replace_primary(node).await
     {

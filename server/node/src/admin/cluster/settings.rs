@@ -3,7 +3,7 @@
 //! Such options are set apart from the node's own: what is agreed with others and what is not cannot be all or nothing.
 
 use nuthatch_cluster::rebalance::AUTOMATIC;
-use nuthatch_cluster::topology::{ClusterVersion, Property, TopologyChange};
+use nuthatch_cluster::topology::{Property, TopologyChange};
 use nuthatch_config::{Config, PerUser, SetError};
 use nuthatch_proto::resp::Args;
 
@@ -33,7 +33,7 @@ pub(in crate::admin) fn changes(args: Args<'_>) -> Result<Vec<TopologyChange>, S
 
 /// Whether all values of a CONFIG SET are agreed and in effect here. A proxy port sends it to every member.
 pub(in crate::admin) async fn is_repeat(handle: &MetadataHandle, args: Args<'_>) -> bool {
-    if handle.topology().version() < ClusterVersion::V5 || !handle.catch_up().await {
+    if !handle.catch_up().await {
         return false;
     }
     let topology = handle.topology();
@@ -49,7 +49,6 @@ pub(super) async fn unset(call: &Call<'_>) -> Result<(), Refusal> {
         let option = Config::shared_name(&name)
             .ok_or_else(|| format!("ERR '{name:.128}' is not a shared option; INFO cluster lists them"))?;
         let change = Property::SharedOption(option.to_owned(), None).into();
-        call.handle.topology().check_version(&change).map_err(|error| error.to_string())?;
         if !changes.contains(&change) {
             changes.push(change);
         }
@@ -63,15 +62,10 @@ pub(super) async fn unset(call: &Call<'_>) -> Result<(), Refusal> {
 pub(super) async fn set(call: &Call<'_>) -> Result<(), Refusal> {
     let words: Vec<_> = call.args.skip(2).iter().map(text).collect();
     let changes = changes(call.args).map_err(|error| error.to_string())?;
-    let topology = call.handle.topology();
     for pair in words.chunks_exact(2).filter(|pair| pair[0].eq_ignore_ascii_case("user-database")) {
         let checked = pair[1].parse::<PerUser>()?.check_databases(call.node.engine.usable_databases());
         checked.map_err(|reason| SetError::Refused { name: pair[0].clone(), reason }.to_string())?;
     }
-    changes
-        .iter()
-        .try_for_each(|change| topology.check_version(change))
-        .map_err(|error| error.to_string())?;
     // Also where it seems to be set already: what this node knows may be old.
     let index = call.handle.commit(changes).await.map_err(|error| error.to_string())?;
     // Whoever is answered may count on it at once, here.

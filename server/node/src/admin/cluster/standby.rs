@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use nuthatch_cluster::standby::frame::SEEDS_MAX;
 use nuthatch_cluster::standby::history;
 use nuthatch_cluster::standby::pair::{Pair, Role, cluster_key};
-use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, Seeds, property};
+use nuthatch_cluster::topology::{Property, Rejected, Seeds, property};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
@@ -75,7 +75,6 @@ async fn set(
     let seeds = seeds.map(|(is_tls, addresses)| Seeds::new(is_tls, &addresses));
     let mut changes = vec![Property::Pair(pair).into()];
     let topology = call.handle.topology();
-    topology.check_version(&changes[0]).map_err(|error| error.to_string())?;
     // The history depends on the role before, which this node may not have seen yet.
     if pair.role.is_writable() && pair.revision != topology.pair().revision.wrapping_add(1) {
         return Err(Rejected::PairChanged.to_string());
@@ -95,14 +94,12 @@ async fn status(call: &Call<'_>) -> String {
     // A switchover or promotion must not count on checkpoints that a failover could take back.
     let is_confirmed = lag.is_some() && confirm(node, &view).await;
     let links = node.effects.standby.links.lock().clone();
-    let history =
-        (view.topology.version() >= ClusterVersion::V5).then(|| history::id(&view.topology).to_string());
     let seeds = property::standby_seeds(&view.topology)
         .map(|(is_tls, addresses)| Seeds::new(is_tls, &addresses).to_string());
     let fields: [(&str, &dyn Display); 20] = [
         ("pair", &pair),
         ("cluster_key", &cluster_key(view.topology.origin())),
-        ("history", &history.unwrap_or_default()),
+        ("history", &history::id(&view.topology)),
         ("seeds", &seeds.unwrap_or_default()),
         ("time", &unix_ms()),
         ("writable", &u8::from(is_writable(node, &view))),

@@ -2,7 +2,7 @@
 //!
 //! With `cluster-secret`, only peers that present it. Without one, the cluster's members, and any other peer that could
 //! run `CLUSTER MEET` on the client port. Members present [`Topology::member_key`] instead of a password, so changing
-//! passwords never splits a cluster. The first release presents neither, so at version 1 the second rule only warns.
+//! passwords never splits a cluster.
 //!
 //! A call is checked before its body is decoded, and a stream when it opens.
 //!
@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use nuthatch_acl::{DEFAULT_USER, PasswordHash};
-use nuthatch_cluster::topology::{ClusterVersion, GroupId};
+use nuthatch_cluster::topology::GroupId;
 use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::rpc::PeerLogin;
@@ -44,8 +44,8 @@ pub(super) enum Refusal {
     ProtectedMode,
 }
 
-/// The peer, the reason, and whether the peer was refused.
-type Warning = (Option<IpAddr>, Refusal, bool);
+/// The peer, and why it was refused.
+type Warning = (Option<IpAddr>, Refusal);
 
 #[derive(Clone)]
 pub(super) struct Admission {
@@ -65,16 +65,12 @@ impl Admission {
         else {
             return Ok(());
         };
-        let is_enforced = refusal == Refusal::Secret || view.topology.version() >= ClusterVersion::V2;
         // Member keys differ while a node joins or leaves, and after it lost its directory. No password is at fault then.
-        if is_enforced && refusal != Refusal::Secret && presented.is_member_call() {
+        if refusal != Refusal::Secret && presented.is_member_call() {
             tracing::debug!(?peer, "Refusing a call from a member of another cluster");
             return Err(refusal);
         }
-        self.warn_once((peer, refusal, is_enforced));
-        if !is_enforced {
-            return Ok(());
-        }
+        self.warn_once((peer, refusal));
         if let Some(audit) = &self.shared.users.audit {
             audit.add(&Record {
                 user: "",
@@ -90,7 +86,7 @@ impl Admission {
         Err(refusal)
     }
 
-    fn warn_once(&self, warning @ (peer, reason, is_enforced): Warning) {
+    fn warn_once(&self, warning @ (peer, reason): Warning) {
         let mut logged = self.logged.lock();
         if logged.len() >= LOGGED_MAX {
             logged.clear();
@@ -99,11 +95,7 @@ impl Admission {
             return;
         }
         let peer = peer.map_or_else(|| "unknown".to_owned(), |ip| ip.to_string());
-        if is_enforced {
-            tracing::warn!(%peer, %reason, "Refusing a peer on the cluster port");
-        } else {
-            tracing::warn!(%peer, "Admitting a peer without credentials: the cluster port is open until the cluster reaches version 2");
-        }
+        tracing::warn!(%peer, %reason, "Refusing a peer on the cluster port");
     }
 }
 

@@ -25,10 +25,7 @@ impl MetadataHandle {
     pub(super) async fn await_nodes(&self, with_proxy_nodes: bool) {
         let view = self.view();
         let changed = view.topology.changed().0;
-        let libraries = view.topology.libraries().revision.0;
-        let is_behind = move |answer: ProbeResponse| {
-            answer.changed.map_or(answer.libraries_revision < libraries, |theirs| theirs < changed)
-        };
+        let is_behind = move |answer: ProbeResponse| answer.changed < Some(changed);
         let mut probes = JoinSet::new();
         let nodes = view.topology.nodes().chain(view.topology.proxy_nodes().filter(|_| with_proxy_nodes));
         for node in nodes.filter(|node| node.id != view.me && node.state != NodeState::Failed) {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::forwarding::frame::{Frame, Hello};
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::AnnounceFailoverRequest;
 use subtle::ConstantTimeEq;
@@ -55,9 +54,6 @@ impl MetadataHandle {
     /// Tells the other nodes with a proxy port that this one holds requests for a failover. Nothing waits for their answers.
     pub(crate) fn announce_failover(&self) {
         let view = self.view();
-        if view.topology.version() < ClusterVersion::V6 {
-            return;
-        }
         for node in view.topology.all_nodes().filter(|node| node.id != view.me) {
             let ports = view.topology.ports(node.id);
             if ports.proxy.or(ports.tls_proxy).is_none() && !view.topology.is_proxy_node(node.id) {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use nuthatch_cluster::topology::{ClusterVersion, Node};
+use nuthatch_cluster::topology::Node;
 use nuthatch_proto::rpc::database_inspection_server::{DatabaseInspection, DatabaseInspectionServer};
 use nuthatch_proto::rpc::inspection_server::{Inspection, InspectionServer};
 use nuthatch_proto::rpc::{DatabaseReports, InspectRequest, InspectResponse};
@@ -62,9 +62,6 @@ async fn ask(
     if node.id == view.me {
         return Ok(inspector(&shared)?.inspect(&request).await);
     }
-    if view.topology.version() < ClusterVersion::V3 {
-        return Err("reports from other nodes need cluster version 3".to_owned());
-    }
     request.node_id = node.id.0.to_vec().into();
     let address = shared.members.address_of(&node);
     shared.peers.inspect(&address, TIMEOUT, request).await.map_err(|error| error.cause())
@@ -78,9 +75,6 @@ async fn ask_for_databases(
     let view = shared.view();
     if node.id == view.me {
         return Ok(inspector(&shared)?.databases());
-    }
-    if view.topology.version() < ClusterVersion::V4 {
-        return Err("reports on the databases of other nodes need cluster version 4".to_owned());
     }
     request.node_id = node.id.0.to_vec().into();
     let reports = shared.peers.inspect_databases(&shared.members.address_of(&node), TIMEOUT, request).await;

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::migration_frame::Frame;
 use nuthatch_proto::rpc::{MigrationAnswer, MigrationFrame};
@@ -51,9 +50,7 @@ pub(super) async fn answer(
     shared.replication.tell(Event::Arriving { greeting, frames, out }).await;
     let mut response = Response::<Answers>::new(UnboundedReceiverStream::new(answers).map(Ok));
     // The source converts expiry times to this shard's clock.
-    if shared.view().topology.version() >= ClusterVersion::V4
-        && let Ok(clock) = shared.replication.clock.reading().to_string().parse()
-    {
+    if let Ok(clock) = shared.replication.clock.reading().to_string().parse() {
         response.metadata_mut().insert(ClockReading::FIELD, clock);
     }
     Ok(response)

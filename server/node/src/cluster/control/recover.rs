@@ -148,9 +148,6 @@ async fn survey(
         match shared.members.probe(&address).await {
             Err(error) if error.is_denied() => return Err(unfit(&error.cause())),
             Err(error) if error.is_unauthenticated() => return Err(unfit(&"it has another cluster-secret")),
-            Ok(probe) if probe.node_id[..] == node.id.0 && probe.max_version.is_none() => {
-                return Err(unfit(&"its release has no forced recovery"));
-            }
             Ok(probe) if probe.node_id[..] == node.id.0 => {}
             Ok(_) | Err(_) => return Ok(None),
         }

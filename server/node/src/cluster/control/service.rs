@@ -158,10 +158,6 @@ impl Cluster for Service {
             if request.get_ref().stopping {
                 self.shared.members.stop_notices.insert(&self.shared.view().topology, NodeId(node));
             }
-            // Older releases do not say that they are members, but only members miss other nodes.
-            if let Some(remote) = caller.remote.filter(|_| !request.get_ref().missing.is_empty()) {
-                self.shared.membership.founding.note_call(remote.ip());
-            }
         }
         let view = self.shared.view();
         let max_version = self.shared.views.options.lock().max_version;
@@ -177,7 +173,6 @@ impl Cluster for Service {
             process: view.process.0.to_vec().into(),
             generation: view.topology.generation(),
             found: self.shared.members.exchange_addresses(request.into_inner()),
-            libraries_revision: view.topology.libraries().revision.0,
             changed: Some(view.topology.changed().0),
             stopping: self.shared.members.stop_notices.has_own(),
             exiting: self.shared.members.stop_notices.is_exiting(),
@@ -385,8 +380,7 @@ impl Service {
     /// Queues messages for the metadata thread.
     fn take_raft(&self, supported: ClusterVersion, request: RaftRequest) -> Result<(), Status> {
         self.check_version(supported).map_err(Status::failed_precondition)?;
-        let RaftRequest { sender, mut messages, gated_messages } = request;
-        messages.extend(gated_messages);
+        let RaftRequest { sender, gated_messages: messages } = request;
         if messages.len() > RAFT_MESSAGES_MAX {
             return Err(Status::invalid_argument("too many messages"));
         }

@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::{MissedMessages, PublishRequest, PublishedMessage};
 use parking_lot::Mutex;
@@ -41,9 +40,6 @@ const QUEUE_MAX: usize = 32 * 1024 * 1024;
 
 /// How many of them go in one call, unless one message is longer. The receiver's buffer counts towards its `maxmemory`.
 const CALL_MAX: usize = 1024 * 1024;
-
-/// The longest message that is sent whole where [`parts`] are not allowed: less than a call may carry.
-const WHOLE_MAX: usize = 8 * 1024 * 1024;
 
 /// What a message costs beside its bytes.
 const OVERHEAD: usize = 128;
@@ -65,10 +61,6 @@ pub(crate) enum Sender {
     Proxy(Stamp),
 }
 
-pub(crate) fn fits_one_call(channel: &[u8], message: &[u8]) -> bool {
-    channel.len() + message.len() + OVERHEAD <= WHOLE_MAX
-}
-
 /// The queues of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcast {
@@ -80,8 +72,6 @@ pub(crate) struct Broadcast {
     calls: AtomicU64,
     /// By who made it, the newest call that came: of which life, and its number.
     arrived: Mutex<HashMap<NodeId, (u64, u64)>>,
-    /// Whether the cluster version allows [`parts`].
-    may_split: AtomicBool,
     joiners: Mutex<HashMap<NodeId, Joiner>>,
     held: HeldMessages,
 }
@@ -181,12 +171,10 @@ impl Broadcast {
             PublishedMessage { channel, message: both, in_shard, epoch, publisher, number, part: None };
         let sender_waits = matches!(sender, Sender::Proxy(_)) && epoch == 0;
         let push = |parts: &[_]| queues.iter().filter(|queue| !queue.push(parts, sender_waits)).count();
-        self.drop_some(if cost(&whole) > CALL_MAX && self.may_split.load(Ordering::Relaxed) {
+        self.drop_some(if cost(&whole) > CALL_MAX {
             push(&parts::split(whole, clock::seed().unwrap_or_default(), CALL_MAX / 8))
-        } else if cost(&whole) <= WHOLE_MAX {
-            push(&[whole])
         } else {
-            queues.len()
+            push(&[whole])
         });
     }
 
@@ -251,7 +239,6 @@ pub(crate) async fn carry(shared: Arc<Shared>) {
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let is_other = |id: NodeId| id != view.me && view.topology.node(id).is_some();
-        shared.broadcast.may_split.store(view.topology.version() >= ClusterVersion::V5, Ordering::Relaxed);
         shared.broadcast.joiners.lock().retain(|&id, _| is_other(id));
         shared.broadcast.arrived.lock().retain(|&id, _| is_other(id));
         tasks.retain(|&id, (_, task)| {
@@ -295,14 +282,10 @@ async fn deliver(shared: Arc<Shared>, receiver: NodeId, queue: Arc<Queue>) {
         }
         let group_id = view.topology.group().0.to_vec().into();
         let mut missed = std::mem::take(&mut *queue.missed.lock());
-        let can_report = view.topology.version() >= ClusterVersion::V6;
-        if messages.is_empty() && !can_report {
-            continue;
-        }
         let request = PublishRequest {
             group_id,
             messages: messages.clone(),
-            missed: missed.report().filter(|_| can_report),
+            missed: missed.report(),
             node_id: view.me.0.to_vec().into(),
             incarnation: view.standing.grant().map_or(0, |grant| grant.incarnation.0),
             number: shared.broadcast.calls.fetch_add(1, Ordering::Relaxed) + 1,
@@ -372,7 +355,7 @@ mod tests {
         broadcast.publish(Sender::Local, b"a", b"alone");
         assert_eq!(broadcast.dropped(), 0);
         broadcast.queues.store(Arc::new(vec![Arc::default(), Arc::default()]));
-        broadcast.publish(Sender::Local, b"a", &vec![0; WHOLE_MAX]);
+        broadcast.publish(Sender::Local, b"a", &vec![0; QUEUE_MAX]);
         broadcast.publish(Sender::Local, b"a", b"small");
         assert_eq!(broadcast.dropped(), 2);
     }

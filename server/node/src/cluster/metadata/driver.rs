@@ -350,7 +350,7 @@ impl Driver {
             (false, Some(index)) => tracing::warn!(
                 %index,
                 "The metadata file lacks entries that this node had confirmed, as after a restore from backup. Fetching \
-                 them from the leader; a leader on a version 1 release must be restarted first"
+                 them from the leader"
             ),
             (true, None) => tracing::info!("The metadata log has caught up"),
             (false, None) | (true, Some(_)) => {}

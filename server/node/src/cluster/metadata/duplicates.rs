@@ -2,7 +2,7 @@
 //!
 //! A copy looks like a node that has moved, except that the original still answers at its registered address. So the
 //! leader probes that address before it proposes a new process of a member, and a starting process probes it too, in case
-//! there is no leader or it runs an older release. The copy exits.
+//! there is no leader. The copy exits.
 //!
 //! An original that is silent may be paused, as machines are while they are cloned. It keeps its place for a grace period.
 

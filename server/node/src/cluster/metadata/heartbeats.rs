@@ -1,7 +1,7 @@
 //! Raft's heartbeats and their responses, on links that the metadata threads read and write themselves.
 //!
 //! There they wait behind no call, topology or published message, and wake one thread instead of two. The leader dials,
-//! with the handshake of a forwarding link. While there is no link, and before cluster version 4, they go through the
+//! with the handshake of a forwarding link. While there is no link, they go through the
 //! outbox like other messages. Raft tolerates the reordering.
 
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use nuthatch_cluster::forwarding::frame::{Frame, Hello};
-use nuthatch_cluster::topology::{ClusterVersion, RaftId};
+use nuthatch_cluster::topology::RaftId;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind};
 use tokio::time::timeout;
@@ -105,8 +105,7 @@ impl Heartbeats {
 
 async fn dial(shared: Arc<Shared>, member: RaftId) -> Option<()> {
     let view = shared.view();
-    let node =
-        view.topology.node_by_raft_id(member).filter(|_| view.topology.version() >= ClusterVersion::V4)?;
+    let node = view.topology.node_by_raft_id(member)?;
     let address = shared.members.address_of(node);
     let (link, _) = open_link(&shared.peers, (view.me, METADATA_THREAD), node.id, &address).await.ok()?;
     shared.raft.tell(Event::HeartbeatLink(member, Box::new(link))).ok()

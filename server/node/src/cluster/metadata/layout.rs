@@ -7,9 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::placement::form_single_shard;
-use nuthatch_cluster::topology::{
-    ClusterVersion, DATABASES, LAYOUT, Layout, Property, Topology, TopologyChange, property,
-};
+use nuthatch_cluster::topology::{DATABASES, LAYOUT, Layout, Property, Topology, TopologyChange, property};
 use nuthatch_engine::Engine;
 use tokio::time::sleep;
 use tonic::Request;
@@ -27,7 +25,7 @@ pub(crate) struct NodeLayout {
 }
 
 fn is_blank(topology: &Topology) -> bool {
-    topology.nodes().len() == 1 && topology.assigned() == 0 && topology.version() >= ClusterVersion::V4
+    topology.nodes().len() == 1 && topology.assigned() == 0
 }
 
 fn check_databases(own: usize, (layout, needed): (Layout, usize)) -> Result<(), String> {
@@ -70,7 +68,6 @@ impl NodeLayout {
             tracing::error!(%reason, "Exiting: too few databases");
             std::process::exit(1);
         }
-        engine.enable_module_types(topology.version() >= ClusterVersion::V4);
         let is_sharded = layout == Layout::Sharded;
         let log_groups = || self.effects.log_groups(!is_sharded || databases > 1);
         if (engine.in_cluster(), engine.usable_databases()) == (is_sharded, databases) {

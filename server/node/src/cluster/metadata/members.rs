@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_cluster::metadata::pacing::Backoff;
-use nuthatch_cluster::topology::{Address, ClusterVersion, MAX_NODES, Node, RaftId, Role};
+use nuthatch_cluster::topology::{Address, MAX_NODES, Node, RaftId, Role};
 use nuthatch_proto::rpc::{
     ProbeRequest, ProbeResponse, RaftMessage, RaftRequest, SurveyRequest, SurveyResponse,
 };
@@ -205,10 +205,7 @@ impl Reports for Members {
 
     fn request(&self, messages: Vec<RaftMessage>) -> RaftRequest {
         let sender = Some(PeerAddress::from(&self.own_address(None)).into());
-        match self.views.get().topology.version() {
-            ClusterVersion::V1 => RaftRequest { sender, messages, gated_messages: Vec::new() },
-            _ => RaftRequest { sender, messages: Vec::new(), gated_messages: messages },
-        }
+        RaftRequest { sender, gated_messages: messages }
     }
 
     fn unreachable(&self, receiver: RaftId) {

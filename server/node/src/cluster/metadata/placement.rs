@@ -29,7 +29,6 @@ pub(crate) async fn publish_profile(proposer: Arc<Proposer>) {
             changes.push(Property::Machine(view.me, machine).into());
         }
         changes.extend(proposer.layout.unpublished(view));
-        changes.retain(|change| view.topology.check_version(change).is_ok());
         (!changes.is_empty()).then_some(changes)
     };
     while let Some(changes) = proposer.views.until(due).await {

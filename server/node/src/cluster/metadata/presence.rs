@@ -288,9 +288,8 @@ pub(crate) async fn ask(members: Arc<Members>, node: Node) -> bool {
     }
     let topology = &members.views.get().topology;
     // A version 1 node is shut out of a later cluster but keeps running, and must not look healthy.
-    let is_supported =
-        |answer: &ProbeResponse| answer.max_version.is_some() || topology.version() == ClusterVersion::V1;
-    let answer = answer.filter(|answer| answer.group_id[..] == topology.group().0 && is_supported(answer));
+    let answer =
+        answer.filter(|answer| answer.group_id[..] == topology.group().0 && answer.max_version.is_some());
     let offset = answer.as_ref().map(|answer| ReplicationOffset(answer.replication_offset));
     members.presence.answer(node.id, clock::now(), offset);
     if let Some(answer) = answer {

@@ -1,7 +1,7 @@
 //! A new primary of the single layout holds writes until the clients of all proxy ports have moved their state to it.
 //!
 //! Otherwise its first writes would miss subscribers and blocked clients. Safety never depends on this wait, so it ends after the
-//! failover timeout. Needs cluster version 5.
+//! failover timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -21,9 +21,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use nuthatch_cluster::replication::Input;
 use nuthatch_cluster::replication::message::{Ack, Append, Hello, Message, Session, SyncKind};
-use nuthatch_cluster::topology::{ClusterVersion, Grant};
+use nuthatch_cluster::topology::Grant;
 use nuthatch_engine::record::Record;
-use nuthatch_engine::{BadPiece, Context, Engine, SlotCopy, TimeShift, Unapplied};
+use nuthatch_engine::{Context, Engine, TimeShift, Unapplied};
 use nuthatch_proto::ids::{LogIndex, ReplicationOffset, Timestamp};
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::replica_frame::Frame as Said;
@@ -47,7 +47,6 @@ use crate::telemetry::totals::Total;
 use crate::transport::direct::{Reader, Writer};
 use crate::transport::peers::PeerAddress;
 
-mod legacy;
 mod parts;
 mod rollback;
 mod rounds;
@@ -110,8 +109,6 @@ enum Ended {
     Unsound(#[from] wire::Unsound),
     #[error("unexpected replication frame: {0}")]
     Misfit(&'static str),
-    #[error("invalid slot chunk: {0}")]
-    Piece(#[from] BadPiece),
     #[error("cannot build a slot: {0}")]
     Records(#[from] Unapplied),
 }
@@ -220,7 +217,7 @@ async fn begin(
 }
 
 async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result<(), Ended> {
-    let (mut parts, mut building) = (Parts::default(), None::<SlotCopy>);
+    let mut parts = Parts::default();
     let mut rounds = Rounds::default();
     while let Some(PrimaryFrame { frame, time, wall_offset, watermark, loaded, has_more }) =
         next_frame(core, &mut reader).await?
@@ -289,19 +286,8 @@ async fn take_all(core: &Shares, session: Session, mut reader: Reader) -> Result
             Frame::SlotRecords(records) => {
                 take_slot_records(core, parts.end_with(records)?, &mut rounds).await?
             }
-            Frame::Piece(mut piece) => {
-                piece.keys = parts.end_with(piece.keys)?;
-                building = Some(legacy::take_piece(core, building.take(), piece).await?);
-            }
             Frame::Copied(copied) => {
                 let (first, last) = wire::span(&copied.slots.ok_or(Ended::Misfit("no slots"))?)?;
-                match building.take() {
-                    Some(copy) if [first, last] == [copy.slot(); 2] => {
-                        legacy::put_in_place(core, copy).await?
-                    }
-                    Some(_) => return Err(Ended::Misfit("end marker of the wrong slot")),
-                    None => {}
-                }
                 core.borrow_mut().note_copied(first, last)?;
                 repeat_ping(core);
             }
@@ -471,13 +457,8 @@ impl Core {
         let lease_ms = self.timings().lease_ms;
         let has_readers = self.shared.replication.has_readers();
         self.applier.set_has_readers(has_readers);
-        let has_no_readers = !has_readers && self.shared.view().topology.version() >= ClusterVersion::V6;
-        let memory_demand = match BUDGET.demand_for_primary() {
-            bytes @ 1.. if self.shared.view().topology.version() >= ClusterVersion::V7 => bytes,
-            _ => 0,
-        };
-        let reports_progress = self.shared.view().topology.version() >= ClusterVersion::V7;
-        let reports_unapplied = self.shared.view().topology.version() >= ClusterVersion::V8;
+        let has_no_readers = !has_readers;
+        let memory_demand = BUDGET.demand_for_primary();
         if let Some(Link { out: Some(out), received, ahead, .. }) =
             self.link.as_mut().filter(|link| link.session == ack.session)
         {
@@ -486,11 +467,11 @@ impl Core {
             let applied = self.applier.applied();
             *ahead = applied.map(|_| *ack);
             let unapplied = match (offset, applied) {
-                (Some(offset), Some(applied)) if reports_unapplied => offset.0.saturating_sub(applied.0),
+                (Some(offset), Some(applied)) => offset.0.saturating_sub(applied.0),
                 _ => 0,
             };
             let ack = wire::ack_out(&Ack { offset, ..*ack });
-            let received = reports_progress.then_some(*received);
+            let received = Some(*received);
             let frame = leased_frame(Said::Ack(ack), lease_ms);
             out.say(ReplicaFrame { has_no_readers, memory_demand, received, unapplied, ..frame });
         }

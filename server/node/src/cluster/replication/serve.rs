@@ -9,7 +9,7 @@
 //! (`repl-backlog-size`); then the session ends and it resyncs.
 //!
 //! Invariants: frames are whole and in order; one conversation for each life, the newest; the memory of one is bounded by
-//! the backlog and the longest record, and before cluster version 3 by the largest slot.
+//! the backlog and the longest record.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nuthatch_cluster::replication::flow::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
-use nuthatch_cluster::topology::{ClusterVersion, Grant};
+use nuthatch_cluster::topology::Grant;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::replica_frame::Frame as Said;
@@ -235,10 +235,6 @@ impl Conversation {
                 Part::Records(records) => {
                     bytes += records.len();
                     self.ready.push_slot_records(records);
-                }
-                Part::Legacy(piece) => {
-                    bytes += piece.keys.len();
-                    self.ready.push_piece(piece);
                 }
                 Part::Copied(first, last) => {
                     self.ready.push(Frame::Copied(SlotsCopied { slots: Some(wire::span_out(first, last)) }));
@@ -486,8 +482,7 @@ impl Core {
                 conversation.cursor = self.effects.log.end();
                 conversation.ready.begin_at(conversation.cursor);
             }
-            let is_legacy = self.shared.view().topology.version() < ClusterVersion::V3;
-            let mut copier = Copier::new(slots, conversation.cursor, is_legacy, WORKERS.clone());
+            let mut copier = Copier::new(slots, conversation.cursor, WORKERS.clone());
             copier.must_reach = self.effects.log.repeat_checkpoints();
             conversation.stage = Stage::Copying(Some(Box::new(copier)));
         }
@@ -508,7 +503,6 @@ impl Core {
             && conversation.takes_large_batches()
             && !conversation.waits(end, self.window_max())
             && !self.shared.replication.reign.has_waiters()
-            && self.shared.view().topology.version() >= ClusterVersion::V7
     }
 
     fn next(&mut self, to: Grant, session: Session) -> Next {

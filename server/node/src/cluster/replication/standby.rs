@@ -11,7 +11,6 @@ use nuthatch_cluster::standby::Primary;
 use nuthatch_cluster::standby::ancestry::Ancestry;
 use nuthatch_cluster::standby::checkpoint::{Checkpoint, Note};
 use nuthatch_cluster::standby::position::Lineage;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::Engine;
 use nuthatch_proto::ids::{Epoch, ShardId};
 use nuthatch_proto::slot::Slot;
@@ -35,19 +34,14 @@ pub(crate) fn own_shard(view: &View) -> Option<(ShardId, Epoch)> {
     shard.is_served_by(grant).then_some((shard.id, shard.epoch))
 }
 
-fn stores_ancestry(view: &View) -> bool {
-    view.topology.version() >= ClusterVersion::V5
-}
-
 impl<'a> LocalPrimary<'a> {
     /// `None` unless the node has taken that role.
     pub(crate) fn new(engine: &'a Engine, effects: &'a Effects, view: &'a View) -> Option<Self> {
         let (_, epoch) = own_shard(view)?;
         let mut lineage = view.replication.freshness.lineage(epoch)?;
-        if stores_ancestry(view) {
-            let run_id = u64::from_le_bytes(*view.topology.node(view.me)?.process.0.first_chunk()?);
-            effects.log.checkpoints.read().ancestry().complete(&mut lineage, run_id);
-        }
+
+        let run_id = u64::from_le_bytes(*view.topology.node(view.me)?.process.0.first_chunk()?);
+        effects.log.checkpoints.read().ancestry().complete(&mut lineage, run_id);
         Some(Self { engine, effects, view, epoch, lineage }).filter(Self::is_current)
     }
 
@@ -120,6 +114,6 @@ impl Primary for LocalPrimary<'_> {
     }
 
     fn ancestry(&self) -> Option<Ancestry> {
-        stores_ancestry(self.view).then(|| self.effects.log.checkpoints.read().ancestry().clone())
+        Some(self.effects.log.checkpoints.read().ancestry().clone())
     }
 }

@@ -13,9 +13,7 @@ use std::time::Duration;
 use nuthatch_cluster::KnownError;
 use nuthatch_cluster::metadata::vote;
 use nuthatch_cluster::replication::{HandoverBlocker, Input};
-use nuthatch_cluster::topology::{
-    ClusterVersion, Grant, Node, Property, Shard, Topology, TopologyChange, property,
-};
+use nuthatch_cluster::topology::{Grant, Node, Property, Shard, Topology, TopologyChange, property};
 use nuthatch_proto::ids::{Epoch, NodeId, ShardId};
 use nuthatch_proto::rpc::HandOverRequest;
 use tokio::sync::oneshot;
@@ -236,9 +234,6 @@ async fn ask(
         members.peers.call(&address, within, |mut client| async move { client.hand_over(request).await });
     match call.await {
         Ok(response) if response.begun => Ok(()),
-        Ok(response) if response.refusal.is_empty() => {
-            Err(SwitchError::Refused("it runs an older release, which gives no reason".to_owned()))
-        }
         Ok(response) => Err(SwitchError::Refused(response.refusal)),
         Err(error) => {
             tracing::debug!(primary = %address, %error, "Cannot request a planned failover");
@@ -390,7 +385,7 @@ pub(super) fn record(topology: &Topology, change: &TopologyChange) -> Option<Top
     let &TopologyChange::Promote { shard, epoch, .. } = change else { return None };
     let handovers =
         Property::Handovers(shard, property::lossless_since(topology, shard, epoch), Epoch(epoch.0 + 1));
-    (topology.version() >= ClusterVersion::V5).then(|| handovers.into())
+    Some(handovers.into())
 }
 
 fn is_paused(core: &Shares) -> bool {

@@ -1,7 +1,6 @@
-//! Adds a primary's clock, watermark and disk copy to its frames, as far as the cluster version allows.
+//! Adds a primary's clock, watermark and disk copy to its frames.
 
 use nuthatch_cluster::replication::position::Position;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, ReplicationOffset};
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::{PrimaryFrame, ReplicationPosition};
@@ -11,8 +10,7 @@ use super::driver::Core;
 pub(super) fn timed_frame(frame: Frame, core: &Core) -> PrimaryFrame {
     let shared = &core.shared;
     let clock = &shared.replication.clock;
-    let is_timed = matches!(frame, Frame::Sync(_)) && shared.view().topology.version() >= ClusterVersion::V4;
-    // Before version 4 the offset stays 0, which is not encoded.
+    let is_timed = matches!(frame, Frame::Sync(_));
     PrimaryFrame {
         watermark: matches!(frame, Frame::Append(_)).then(|| core.watermark()).flatten(),
         loaded: is_timed.then(|| loaded_copy(core)).flatten(),
@@ -26,8 +24,7 @@ pub(super) fn timed_frame(frame: Frame, core: &Core) -> PrimaryFrame {
 /// The end of the disk copy that the primary's process started from.
 fn loaded_copy(core: &Core) -> Option<ReplicationPosition> {
     let Position { epoch, offset } = core.shared.replication.freshness.loaded.lock().as_ref()?.position()?;
-    (core.shared.view().topology.version() >= ClusterVersion::V5)
-        .then_some(ReplicationPosition { epoch: epoch.0, offset: offset.0 })
+    Some(ReplicationPosition { epoch: epoch.0, offset: offset.0 })
 }
 
 pub(super) fn loaded_position(copy: ReplicationPosition) -> Position {

@@ -119,11 +119,6 @@ impl Walker {
         self.begun.iter().map(SlotWalk::owed).sum()
     }
 
-    /// Removes the next slot, for a caller that copies it in another way.
-    pub(super) fn take_pending(&mut self) -> Option<Slot> {
-        self.pending.pop_front()
-    }
-
     /// Removes the slots whose copies are complete as of the cursor. Their later records are not forwarded.
     pub(super) fn take_copied(&mut self) -> Vec<Slot> {
         self.copied.extract_if(.., |(_, offset)| *offset <= self.cursor).map(|(slot, _)| slot).collect()

@@ -1,7 +1,6 @@
 //! Sends and receives the watermarks of [`nuthatch_cluster::replication::freshness`].
 
 use nuthatch_cluster::replication::timing::Time;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, LogIndex, ReplicationOffset};
 use nuthatch_proto::rpc::{ReplicationAppend, Watermark};
 
@@ -15,8 +14,7 @@ impl Core {
         let is_handing_over = pause.has_paused_slots() && pause.holds_slot(None);
         let topology = &self.shared.view().topology;
         let is_sole_writer = standing.serving && now() < standing.lease_until && !is_handing_over;
-        (is_sole_writer && topology.version() >= ClusterVersion::V4)
-            .then(|| Watermark { end: self.effects.log.tip().0, index: topology.applied().0 })
+        is_sole_writer.then(|| Watermark { end: self.effects.log.tip().0, index: topology.applied().0 })
     }
 
     pub(super) fn note_watermark(&self, append: &ReplicationAppend, watermark: Option<Watermark>) {

@@ -31,7 +31,6 @@ pub(super) fn payload_len(frame: &Frame) -> u64 {
     match frame {
         Frame::Append(append) => append.records.len() as u64,
         Frame::Part(bytes) | Frame::SlotRecords(bytes) => bytes.len() as u64,
-        Frame::Piece(piece) => piece.keys.len() as u64,
         Frame::Sync(_) | Frame::Length(_) | Frame::Copied(_) | Frame::End(_) => 0,
     }
 }

@@ -3,7 +3,6 @@
 //! It is what [`super::must_wait`], the admit phase and [`super::add`] come to in the usual case. Any other case takes those.
 
 use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_config::Settings;
 use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::slot::Slot;
@@ -29,15 +28,8 @@ pub(in crate::dispatch) fn slot(
     let is_admitted =
         session.auth.authenticated() && !session.client.is_restricted() && !node.effects.is_closed();
     let is_unordered = !round.is_ordered && !settings.service.proxy.strict_order;
-    let is_upgraded = env.view.as_ref()?.topology.version() >= ClusterVersion::V6;
     let is_alone = session.multi.queue.is_none() && !session.caching;
-    if !(command.spec.has_one_key()
-        && is_admitted
-        && is_unordered
-        && is_upgraded
-        && is_alone
-        && has_capacity(round))
-    {
+    if !(command.spec.has_one_key() && is_admitted && is_unordered && is_alone && has_capacity(round)) {
         return None;
     }
     Some(if node.is_sharded() { command.slot } else { FIRST_SLOT })

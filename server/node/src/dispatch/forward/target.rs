@@ -9,7 +9,6 @@ use nuthatch_proto::command_table::{
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::slot::Slot;
 
-use crate::admin::queries;
 use crate::dispatch::command::{Command, waits_for_exec};
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
@@ -66,19 +65,14 @@ pub(super) fn target(
         // `net/proxy/search` forwards them, as it does for the other ports.
         _ if spec.group == Group::Search => Target::Local,
         // Unlike a query, a request to the only primary waits for a client that is moving there.
-        _ if spec.handler == Handler::Node(NodeCommand::ClientUnblock)
-            && env.thread.node.is_sharded()
-            && queries::are_enabled(&env.thread.node) =>
-        {
+        _ if spec.handler == Handler::Node(NodeCommand::ClientUnblock) && env.thread.node.is_sharded() => {
             Target::Local
         }
-        _ if spec.handler == Handler::Node(NodeCommand::Info) && queries::are_enabled(&env.thread.node) => {
+        _ if spec.handler == Handler::Node(NodeCommand::Info) => {
             Target::Alone(FIRST_SLOT, Kind::Info(args.skip(1).into()))
         }
         // To the node that CONFIG GET describes.
-        Routing::FanOut(..)
-            if super::shared::sets_member_option(command) && env.thread.node.shares_configuration() =>
-        {
+        Routing::FanOut(..) if super::shared::sets_member_option(command) => {
             Target::Ordered(env.thread.routes().home)
         }
         Routing::FanOut(..) if spec.handler == Handler::Keyspace(KeyspaceCommand::Scan) => {
@@ -122,8 +116,9 @@ fn of_transaction(
     }
     let routes = thread.routes();
     let needs_all = |spec: &CommandSpec| matches!(spec.routing, Routing::FanOut(targets, _) if targets != Targets::Written);
-    let is_shared = |spec| crate::admin::shared::is_change(spec) && thread.node.shares_configuration();
-    if routes.primaries.len() > 1 && queue.specs().any(|spec| needs_all(spec) && !is_shared(spec)) {
+    if routes.primaries.len() > 1
+        && queue.specs().any(|spec| needs_all(spec) && !crate::admin::shared::is_change(spec))
+    {
         return Err(Refusal::NeedsAllShards);
     }
     let db = super::selected(&queue.commands, thread.node.engine.databases());

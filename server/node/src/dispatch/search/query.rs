@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use nuthatch_budget::RESERVED_FROM;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_engine::Conflict;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::SlotSet;
@@ -28,12 +27,10 @@ pub(super) fn begin(
     request: Arc<Request>,
     reach: Reach,
 ) -> Job {
-    let has_old_shards =
-        batch.env.view.as_ref().is_some_and(|view| view.topology.version() < ClusterVersion::V7);
     // The only shard takes a first page through its rounds by itself, which saves a round trip.
     let has_one_round = match reach {
         Reach::Local => false,
-        Reach::Shards => has_old_shards || (batch.env.thread.node.is_single() && request.is_first_page()),
+        Reach::Shards => batch.env.thread.node.is_single() && request.is_first_page(),
         Reach::Share => search.share.is_some() || !request.is_first_page(),
     };
     let merge = if has_one_round {

@@ -58,9 +58,7 @@ impl Connection<'_> {
         self.thread.node.engine.leave(blocked.wait);
         self.session.client.set_awaited_keys(0);
         let mut replies = Vec::new();
-        if let Some(resumption) =
-            resumption.as_ref().filter(|_| self.thread.node.annotates(&self.session.client))
-        {
+        if let Some(resumption) = resumption.as_ref().filter(|_| self.session.client.forwarded.is_some()) {
             self.send_apart(&mut suspended(resumption)).await?;
         }
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());

@@ -14,7 +14,6 @@ use nuthatch_cluster::forwarding::entry::{
 };
 use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_cluster::replication::timing::Time;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_lua::Digest;
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::Protocol;
@@ -88,8 +87,7 @@ impl Entry {
 
     /// Moves the client to the links that all subscribers of this node share, so that a message crosses once. Returns whether it has moved.
     pub(super) fn join_subscribers(&mut self) -> bool {
-        let may_move = matches!(self.link, Link::Free(_))
-            && self.links.cluster.topology().version() >= ClusterVersion::V6;
+        let may_move = matches!(self.link, Link::Free(_));
         if may_move {
             self.link = Link::Bound(SUBSCRIBERS);
         }

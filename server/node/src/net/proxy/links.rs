@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use nuthatch_cluster::forwarding::frame::Frame;
 use nuthatch_cluster::forwarding::receipts::Floor;
 use nuthatch_cluster::replication::timing::Timings;
-use nuthatch_cluster::topology::{ClusterVersion, Grant, NodeState, Topology};
+use nuthatch_cluster::topology::{Grant, NodeState, Topology};
 use nuthatch_proto::ids::NodeId;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
@@ -146,19 +146,12 @@ impl Links {
         self.cluster.replication().reign.floors.get().map(|report| report.floor)
     }
 
-    fn reported_floor(&self) -> Option<Floor> {
-        self.own_floor().filter(|_| self.cluster.topology().version() >= ClusterVersion::V5)
-    }
-
     async fn report_floors(&self, mux: &Mux) {
         let mut floors = self.cluster.replication().reign.floors.subscribe();
-        let mut views = self.cluster.subscribe();
         loop {
-            mux.report(self.reported_floor());
-            tokio::select! {
-                Ok(()) = floors.changed() => {}
-                Ok(()) = views.changed() => {}
-                else => return,
+            mux.report(self.own_floor());
+            if floors.changed().await.is_err() {
+                return;
             }
         }
     }
@@ -280,7 +273,7 @@ impl Links {
     async fn run_inbound(self: Rc<Self>, link: LinkId, connection: (Reader, Writer, SocketAddr)) {
         let Some(_descriptor) = self.take_descriptor() else { return };
         let (reader, mut writer, local) = connection;
-        writer.put(heartbeat(self.reported_floor()));
+        writer.put(heartbeat(self.own_floor()));
         let accept = |frame: &Frame, pipe, recipient: Recipient| {
             if let Ok(addr) = frame.address.parse::<SocketAddr>() {
                 let forwarded = Forwarded { link, client: frame.client, recipient: Some(recipient) };

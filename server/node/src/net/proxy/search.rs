@@ -14,7 +14,6 @@ use nuthatch_cluster::forwarding::entry::{
 };
 use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_cluster::replication::timing::Time;
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
 use nuthatch_search::{Edit, Error, Round, Summary};
@@ -133,10 +132,6 @@ impl Links {
             }
             _ if !self.cluster.topology().pair().role.is_writable() => return Err(NOT_ACTIVE.to_owned()),
             Task::Edit(edit) => indexes::propose(node, &self.cluster, db, edit).await?,
-            // Older shards cannot check. The definition keeps the option, which forbids `DD`.
-            Task::CreateEmpty(schema) if self.cluster.topology().version() < ClusterVersion::V7 => {
-                indexes::propose(node, &self.cluster, db, &Edit::Create(Arc::clone(schema))).await?;
-            }
             Task::CreateEmpty(schema) => {
                 self.gather(session, Scope::Slots, &request).await?;
                 let edit = Edit::create_empty(schema).map_err(|error| error.to_string())?;

@@ -24,7 +24,7 @@ impl Driver<'_, '_> {
         let is_transaction = commands.iter().any(|(place, _)| place.is_some());
         let has_reached_all = matches!(round.requests[0].kind, Kind::FanOut(..));
         // Before any member applies a password that could not be stored.
-        if !is_transaction && self.thread.node.shares_configuration() {
+        if !is_transaction {
             let (changes, definitions) = self.changes_of(&commands).await;
             if let Err(error) = changes.check(&self.thread.node, &definitions) {
                 self.answer(&round.requests[0], error.len(), |_, out| out.error(&error));
@@ -66,10 +66,6 @@ impl Driver<'_, '_> {
         let node = &*self.thread.node;
         let cluster = self.channels.host.links.cluster.clone();
         let is_current = cluster.catch_up().await;
-        // Only now, because the primary may have seen the version rise first.
-        if !node.shares_configuration() {
-            return Ok(None);
-        }
         follow::refresh(node);
         let (changes, definitions) = self.changes_of(commands).await;
         if has_reached_all {

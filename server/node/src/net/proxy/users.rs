@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nuthatch_acl::{User, user_name};
-use nuthatch_cluster::forwarding::control::{Control, SessionState};
 use nuthatch_cluster::forwarding::entry::Channel;
 use nuthatch_cluster::forwarding::replies::{elements, string};
-use nuthatch_cluster::topology::{ClusterVersion, NodeState};
+use nuthatch_cluster::topology::NodeState;
 use nuthatch_proto::ids::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -35,8 +34,7 @@ impl Links {
         let node = &self.thread.node;
         let view = self.cluster.view();
         let Ok(name) = user_name(name) else { return Vec::new() };
-        // Members accept channels from version 4.
-        if node.users.is_agreed(name) || view.topology.version() < ClusterVersion::V4 {
+        if node.users.is_agreed(name) {
             return Vec::new();
         }
         let mut requests = JoinSet::new();
@@ -45,9 +43,7 @@ impl Links {
             if member.state == NodeState::Failed {
                 definitions.push(Definition::Unknown);
             } else {
-                let login =
-                    Control::Session(SessionState::of_user(session.auth.user_name().as_bytes())).encode();
-                let list = list_users(Rc::clone(self), member.id, Arc::clone(&session.client), login);
+                let list = list_users(Rc::clone(self), member.id, Arc::clone(&session.client));
                 requests.spawn_local(timeout(TIMEOUT, list));
             }
         }
@@ -74,14 +70,9 @@ impl Links {
 }
 
 /// The member's reply to ACL LIST.
-async fn list_users(links: Rc<Links>, member: NodeId, client: Arc<Client>, login: Vec<u8>) -> Option<Buffer> {
+async fn list_users(links: Rc<Links>, member: NodeId, client: Arc<Client>) -> Option<Buffer> {
     let mut host = Entry::new(links, client).await;
     let mut channel = Channel::for_queries(&mut host, member);
-    let mut reply = query::ask(&mut channel, &mut host, ACL_LIST, 1).await?;
-    // Release 0.1.3 answers only as a primary, and only to a user who may run the command.
-    if !reply.starts_with(b"*") {
-        channel.send(&login, 0);
-        reply = query::ask(&mut channel, &mut host, ACL_LIST, 1).await?;
-    }
+    let reply = query::ask(&mut channel, &mut host, ACL_LIST, 1).await?;
     reply.starts_with(b"*").then_some(reply)
 }

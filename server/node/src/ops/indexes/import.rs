@@ -3,13 +3,13 @@
 use std::fmt::Display;
 use std::ops::Range;
 
-use nuthatch_cluster::topology::{ClusterVersion, Property};
+use nuthatch_cluster::topology::Property;
 use nuthatch_engine::{ForeignSearch, check_paths};
 use nuthatch_proto::command_table::CommandSpec;
 use nuthatch_proto::resp::Args;
 use nuthatch_search::{Definitions, Edit};
 
-use super::{Author, apply, check_version, replace};
+use super::{Author, apply, replace};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
@@ -72,9 +72,6 @@ pub(crate) async fn commit(node: &Node, cluster: &MetadataHandle) -> Result<(), 
     let replay = |all: &mut Definitions, db: usize, edit: &Edit| {
         if db >= node.engine.usable_databases() {
             return Err("the cluster has no such database".to_owned());
-        }
-        if let Edit::AddAlias { .. } | Edit::UpdateAlias { .. } = edit {
-            check_version(cluster, ClusterVersion::V7)?;
         }
         edit.replay(all, db).map_err(|error| error.to_string())
     };

@@ -1,4 +1,4 @@
-//! Sends one copy of a message for several channels of a link. Needs cluster version 6.
+//! Sends one copy of a message for several channels of a link.
 //!
 //! The entry node appends the message to the stream of each. Only a channel that has sent everything else may be a recipient, so each stream keeps
 //! its order. These bytes need no credit, because one slow subscriber must not delay the others. The entry node applies its output limit instead.

@@ -64,9 +64,8 @@ fn so_it_is_when_its_slot_is_copied_anew() {
     let (mut primary, mut copy, slot) = (Bench::new(), Bench::new(), Slot::of_key(b"s"));
     let reader = wait(&mut copy, "XREAD BLOCK 0 STREAMS s $");
     primary.run("XADD s 7 f v");
-    let ((engine, mut cx), mut new) = (copy.parts(), crate::SlotCopy::new(slot));
-    let take = |db, piece: Vec<u8>| engine.import_piece(&cx, &mut new, db, &piece).expect("it is sound");
-    primary.engine.export_slot(slot, usize::MAX, || (), take);
-    engine.replace_slot(&mut cx, new);
+    let records = crate::testing::slot_records(&primary.engine, slot);
+    let (engine, mut cx) = copy.parts();
+    assert_eq!(engine.apply(&mut cx, &records), Ok(records.len()));
     assert_eq!(reader.heard(), "[[s [[7-0 [f v]]]]]");
 }

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::ClusterVersion;
 use nuthatch_proto::ids::{Epoch, ReplicationOffset};
 use nuthatch_proto::rpc::ReadIndexRequest;
 use parking_lot::Mutex;
@@ -129,8 +128,7 @@ impl Shared {
 fn followed_epoch(shared: &Shared) -> Option<Epoch> {
     let view = shared.view();
     let shard = sole_shard(&view.topology)?;
-    let is_following = view.topology.version() >= ClusterVersion::V8
-        && shard.has_replica(view.me)
+    let is_following = shard.has_replica(view.me)
         && shared.replication.is_readable()
         && shared.replication.was_linked_within(LINK_TIMEOUT_MS);
     is_following.then_some(shard.epoch)

@@ -1,4 +1,4 @@
-//! Splits a message that is too long for one call, and joins it again. Needs cluster version 5.
+//! Splits a message that is too long for one call, and joins it again.
 
 use nuthatch_proto::rpc::{MessagePart, PublishedMessage};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nuthatch_cluster::rebalance::Unit;
-use nuthatch_cluster::topology::{ClusterVersion, SlotRange};
+use nuthatch_cluster::topology::SlotRange;
 use nuthatch_proto::ids::ShardId;
 use nuthatch_proto::rpc::InspectRequest;
 
@@ -65,7 +65,7 @@ async fn slot_size(members: &Members, source: ShardId) -> Option<(ShardId, u64)>
     let primary = view.topology.node(view.topology.shard(source)?.primary.node)?;
     let bytes = if primary.id == view.me {
         BUDGET.data()
-    } else if view.topology.version() >= ClusterVersion::V3 {
+    } else {
         let request = InspectRequest {
             group_id: view.topology.group().0.to_vec().into(),
             node_id: primary.id.0.to_vec().into(),
@@ -75,8 +75,6 @@ async fn slot_size(members: &Members, source: ShardId) -> Option<(ShardId, u64)>
         let status =
             members.peers.inspect(&members.address_of(primary), TIMEOUT, request).await.ok()?.status?;
         status.resident.map_or(status.memory, |resident| resident.data)
-    } else {
-        return None;
     };
     Some((source, bytes.checked_div(view.topology.slots_of(source).count() as u64)?))
 }

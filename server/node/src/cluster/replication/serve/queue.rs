@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::rpc::SlotPiece;
 use nuthatch_proto::rpc::primary_frame::Frame;
 
 /// How long a part is. Pings wait behind one, and what the system holds, on a slow network too.
@@ -37,9 +36,7 @@ enum Item {
         end: ReplicationOffset,
         rest: Bytes,
     },
-    /// Keys, of which the same is so.
-    Piece(SlotPiece),
-    /// And so it is of records that build slots.
+    /// Records that build slots, of which the same is so.
     SlotRecords(Bytes),
 }
 
@@ -77,10 +74,6 @@ impl Queue {
         end
     }
 
-    pub(super) fn push_piece(&mut self, piece: SlotPiece) {
-        self.items.push_back(Item::Piece(piece));
-    }
-
     pub(super) fn push_slot_records(&mut self, records: Bytes) {
         self.items.push_back(Item::SlotRecords(records));
     }
@@ -103,32 +96,25 @@ impl Queue {
                 self.ping = false;
                 false
             }
-            Some(Item::Frame(_) | Item::Records { .. } | Item::Piece(_) | Item::SlotRecords(_)) | None => {
-                self.ping
-            }
+            Some(Item::Frame(_) | Item::Records { .. } | Item::SlotRecords(_)) | None => self.ping,
         };
         if is_ping_next {
             self.ping = false;
             return Some(Ready::Append { start: self.told, end: self.told, records: Bytes::new() });
         }
         match self.items.front_mut() {
-            Some(
-                Item::Records { rest: long, .. }
-                | Item::Piece(SlotPiece { keys: long, .. })
-                | Item::SlotRecords(long),
-            ) if long.len() > LONG => {
+            Some(Item::Records { rest: long, .. } | Item::SlotRecords(long)) if long.len() > LONG => {
                 let frame = match std::mem::replace(&mut self.is_announced, true) {
                     true => Frame::Part(long.split_to(PART)),
                     false => Frame::Length(long.len() as u64),
                 };
                 return Some(Ready::Frame(frame));
             }
-            Some(Item::Frame(_) | Item::Records { .. } | Item::Piece(_) | Item::SlotRecords(_)) | None => {}
+            Some(Item::Frame(_) | Item::Records { .. } | Item::SlotRecords(_)) | None => {}
         }
         self.is_announced = false;
         Some(match self.items.pop_front()? {
             Item::Frame(frame) => Ready::Frame(frame),
-            Item::Piece(piece) => Ready::Frame(Frame::Piece(piece)),
             Item::SlotRecords(records) => Ready::Frame(Frame::SlotRecords(records)),
             Item::Records { start, end, rest } => {
                 self.told = end;
@@ -181,17 +167,17 @@ mod tests {
     #[test]
     fn the_largest_value_of_a_slot_passes_in_parts() {
         let mut queue = Queue::default();
-        let piece = |len| SlotPiece { slot: 5, database: 1, keys: vec![7; len].into() };
+        let piece = |len| Bytes::from(vec![7; len]);
         let copied = Frame::Copied(SlotsCopied::default());
-        queue.push_piece(piece(LONG));
-        queue.push_piece(piece(LONG + 1));
+        queue.push_slot_records(piece(LONG));
+        queue.push_slot_records(piece(LONG + 1));
         queue.push(copied.clone());
-        assert_eq!(queue.pop(), Some(Ready::Frame(Frame::Piece(piece(LONG)))));
+        assert_eq!(queue.pop(), Some(Ready::Frame(Frame::SlotRecords(piece(LONG)))));
         assert_eq!(queue.pop(), Some(length(LONG + 1)));
         assert_eq!(queue.pop(), Some(part(PART)));
         queue.ping();
         assert_eq!(queue.pop(), Some(append(0, 0, &[])));
-        assert_eq!(queue.pop(), Some(Ready::Frame(Frame::Piece(piece(PART + 1)))));
+        assert_eq!(queue.pop(), Some(Ready::Frame(Frame::SlotRecords(piece(PART + 1)))));
         assert_eq!(queue.pop(), Some(Ready::Frame(copied)));
     }
 

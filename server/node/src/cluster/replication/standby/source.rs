@@ -13,8 +13,8 @@ use nuthatch_proto::ids::{LogIndex, ReplicationOffset};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Workers;
 
+use super::LocalPrimary;
 use super::ingest::{next_record, retain};
-use super::{LocalPrimary, stores_ancestry};
 use crate::cluster::replication::pace::Pace;
 use crate::cluster::replication::serve::copier::{Copier, Part};
 use crate::effects::log::{EffectLog, Found};
@@ -94,13 +94,7 @@ impl Source {
         }
         if !self.requests.is_empty() {
             let accept = |request| self.sender.accept(&request, &pair, primary, |note| log.append_note(note));
-            primary.exclusively(|| {
-                // Gives idle slots a position in this epoch, because the next restart may forget the earlier ones.
-                if !stores_ancestry(view) && primary.lineage.position(end).epoch != primary.epoch.0 {
-                    log.repeat_checkpoints();
-                }
-                self.requests.drain(..).for_each(accept);
-            });
+            primary.exclusively(|| self.requests.drain(..).for_each(accept));
         }
         let echo = self.peer_clock.map_or(0, |(time, at)| time.saturating_add(now.saturating_sub(at + 1)));
         // During a handover, another shard may already take writes to these slots.
@@ -129,7 +123,7 @@ impl Source {
         let mut copier = resumed.unwrap_or_else(|| {
             sender.restart_copy();
             // A link has one slot in progress, because the standby buffers it beside its old copy.
-            Copier::new(sender.to_copy().take(SLOTS_PER_COPIER).collect(), log.end(), false, Workers::new(1))
+            Copier::new(sender.to_copy().take(SLOTS_PER_COPIER).collect(), log.end(), Workers::new(1))
         });
         let (mut offset, mut records, mut sent) = (copier.cursor().0, Vec::new(), BTreeSet::new());
         // If the log has left the copier behind, its slot starts over.
@@ -143,7 +137,6 @@ impl Source {
                     let slots = (first.number()..=last.number()).filter_map(Slot::new);
                     sent.extend(slots.filter(|slot| sender.copied(*slot, Some(offset), primary)));
                 }
-                Part::Legacy(_) => {}
             }
         }
         sent.extend(copier.in_progress().filter(|slot| sender.copied(*slot, None, primary)));

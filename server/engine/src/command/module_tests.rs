@@ -3,14 +3,13 @@
 use nuthatch_proto::command_table::{Handler, commands};
 use nuthatch_proto::ids::Timestamp;
 
-use super::*;
 use crate::aof;
 use crate::format::record::Record;
 use crate::libraries::Libraries;
 use crate::testing::Bench;
 
-const RDB: &[u8] = include_bytes!("../../../fixtures/peers/modules.rdb");
-const AOF: &[u8] = include_bytes!("../../../fixtures/peers/modules.aof");
+const RDB: &[u8] = include_bytes!("../../fixtures/peers/modules.rdb");
+const AOF: &[u8] = include_bytes!("../../fixtures/peers/modules.aof");
 
 /// Each type's name, a write, and a read with its reply.
 const TYPES: [(&str, &str, &str, &str); 2] = [
@@ -75,20 +74,6 @@ fn generic_commands_work() {
 }
 
 #[test]
-fn nothing_is_written_while_the_types_are_disabled() {
-    for (_, write, read, reply) in TYPES {
-        let mut bench = Bench::new();
-        bench.run(write);
-        bench.effects();
-        bench.engine.enable_module_types(false);
-        bench.check_all(&[(write, &format!("-{DISABLED}")), (read, reply)]);
-        assert_eq!(dump_and_restore(&mut bench), format!("-{DISABLED}"));
-        assert!(load(&mut bench, RDB).unwrap_err().contains("needs cluster version 4"));
-        assert!(bench.effects().is_empty());
-    }
-}
-
-#[test]
 fn the_log_of_redis_gives_the_same_bits_as_its_snapshot() {
     let (mut loaded, mut replayed) = (Bench::new(), Bench::new());
     assert_eq!(load(&mut loaded, RDB), Ok(6));
@@ -120,7 +105,7 @@ fn what_cannot_be_imported_is_named() {
 /// Every later release must apply these records.
 #[test]
 fn records_of_version_1_apply() {
-    let records = include_bytes!("../../../fixtures/modules-v1.bin");
+    let records = include_bytes!("../../fixtures/modules-v1.bin");
     let mut bench = Bench::new();
     let (engine, mut cx) = bench.parts();
     assert_eq!(engine.apply(&mut cx, records), Ok(records.len()));
