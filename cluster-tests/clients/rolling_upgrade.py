@@ -5,7 +5,7 @@ If the cluster version rises, the old release must then be shut out. Otherwise a
 
 usage: rolling_upgrade.py OLD_BINARY NEW_BINARY      (pip install redis)
 
-Every write goes to a key of its own, so a later write cannot hide a lost one. From release 0.1.2 on, each
+Every write goes to a key of its own, so a later write cannot hide a lost one. Each
 string comes with a JSON document and a Bloom filter, whose records then pass between the releases in both directions.
 """
 
@@ -24,7 +24,7 @@ import harness
 from harness import Node, ReplyError, call, wait
 
 
-def write(port: int, with_modules: bool, done: threading.Event) -> list[str]:
+def write(port: int, done: threading.Event) -> list[str]:
     """Returns the acknowledged keys, and prints each error that the client does not retry by default."""
     client = RedisCluster(host="127.0.0.1", port=port)
     keys: list[str] = []
@@ -32,22 +32,19 @@ def write(port: int, with_modules: bool, done: threading.Event) -> list[str]:
         key = f"{port}:{len(keys)}"
         try:
             client.set(key, key)
-            if with_modules:
-                client.json().set(f"{key}:json", "$", {"old": 1})
-                client.json().set(f"{key}:json", "$.key", key)
-                client.json().delete(f"{key}:json", "$.old")
-                client.bf().add(f"{key}:bloom", key)
+            client.json().set(f"{key}:json", "$", {"old": 1})
+            client.json().set(f"{key}:json", "$.key", key)
+            client.json().delete(f"{key}:json", "$.old")
+            client.bf().add(f"{key}:bloom", key)
             keys.append(key)
         except RedisError as error:
             print(f"not acknowledged: {error}")
     return keys
 
 
-def is_whole(client: RedisCluster, key: str, with_modules: bool) -> bool:
+def is_whole(client: RedisCluster, key: str) -> bool:
     if client.get(key) != key:
         return False
-    if not with_modules:
-        return True
     return client.json().get(f"{key}:json") == {"key": key} and client.bf().exists(f"{key}:bloom", key) == 1
 
 
@@ -58,7 +55,7 @@ def doctor_sees_mixed_releases(binary: str, node: Node) -> bool:
 
 def version(node: Node) -> int:
     fields = dict(line.split(":") for line in call(node.port, "CLUSTER", "INFO").split())
-    return int(fields.get("cluster_version", 1))
+    return int(fields["cluster_version"])
 
 
 def latest_version(binary: str, root: str, port: int) -> int:
@@ -149,17 +146,16 @@ def main(old: str, new: str) -> None:
     old_version = version(nodes[0])
     new_version = latest_version(new, str(Path(nodes[0].dir).parent), nodes[-1].port + 2)
     assert new_version >= old_version
-    with_modules = old_version >= 4
     done = threading.Event()
     with ThreadPoolExecutor() as pool:
-        writers = [pool.submit(write, node.port, with_modules, done) for node in nodes[3:]]
+        writers = [pool.submit(write, node.port, done) for node in nodes[3:]]
         try:
             roll(nodes, old, new, old_version, new_version)
         finally:
             done.set()
     keys = [key for writer in writers for key in writer.result()]
     client = RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True)
-    lost = [key for key in keys if not is_whole(client, key, with_modules)]
+    lost = [key for key in keys if not is_whole(client, key)]
     print(f"{len(keys)} writes acknowledged, {len(lost)} lost")
     assert keys and not lost, lost[:10]
     if new_version > old_version:

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import yaml
 
+from chart import past
 from chart.control_plane import ControlPlane
 from chart.machines import Machines
 from chart.objects import objects
 from chart.operations import cache, drain, rollback, rotation, scaling, stop, upgrade
-from chart.past import PAST_RELEASES, release_of
 from chart.templates import CHART
 from isolation import isolate
 
@@ -26,9 +26,8 @@ SCENARIOS = {test.__name__: test for test in (objects, upgrade, rollback, drain,
 parser = argparse.ArgumentParser(prog=".ci/chart", description=__doc__)
 parser.add_argument("binary")
 parser.add_argument("scenarios", nargs="+", choices=["all", *SCENARIOS])
-parser.add_argument("--old", help="a past server, for its own chart; by default, the same binary under 0.1.4's chart")
+parser.add_argument("--old", help="the last release's server; by default, the same binary runs under its chart")
 arguments = parser.parse_args()
-old = release_of(arguments.old) if arguments.old else PAST_RELEASES[0]
 
 # As process 1 of its namespace, this script takes all servers with it when it ends.
 scratch = isolate()
@@ -47,19 +46,15 @@ def fail(error):
 def run(machines, names):
     for name in names:
         began = time.monotonic()
-        scenario = SCENARIOS[name]
-        if scenario in (upgrade, rollback):
-            scenario(machines, old)
-        else:
-            scenario(machines)
+        SCENARIOS[name](machines)
         print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
 
 
 threading.excepthook = lambda thread: fail(thread.exc_value)
 try:
     version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
-    assert version != old.number, "both charts name the same image"
-    images = {f"nuthatch:{version}": arguments.binary, old.image: arguments.old or arguments.binary}
+    assert f"nuthatch:{version}" != past.IMAGE, "both charts name the same image"
+    images = {f"nuthatch:{version}": arguments.binary, past.IMAGE: arguments.old or arguments.binary}
     machines = Machines(ControlPlane(scratch, logs), images)
     names = list(SCENARIOS) if "all" in arguments.scenarios else arguments.scenarios
     # `objects` starts no pod, so it can use the time in which the others wait.

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from chart import past
 from chart.application import Application, await_layout, await_option, await_zones, call, check_endpoints
 from chart.control_plane import wait
 from chart.release import Release
@@ -9,11 +10,10 @@ from chart.templates import CHART
 from harness import ReplyError
 
 
-def upgrade(machines, old):
+def upgrade(machines):
     """The single layout over TLS: from the old chart to this one, an uninstall and a reinstall."""
     release = Release(machines, "upgrade", tls=True)
-    # 0.1.4 ignores the label.
-    release.upgrade("--values", CHART / "values-single.yaml", "--set", "podLabels.team=shop", chart=old.chart)
+    release.upgrade("--values", CHART / "values-single.yaml", "--set", "podLabels.team=shop", chart=past.CHART)
     application = Application(release)
 
     release.upgrade()
@@ -28,10 +28,10 @@ def upgrade(machines, old):
     application.finish()
 
 
-def rollback(machines, old):
+def rollback(machines):
     """An upgrade from the old chart with --reuse-values, its rollback, and the rollback of an image that is missing."""
     release = Release(machines, "rollback")
-    release.upgrade("--set", f"shards=2,config.cluster-max-version={old.cluster_version}", chart=old.chart)
+    release.upgrade("--set", f"shards=2,config.cluster-max-version={past.CLUSTER_VERSION}", chart=past.CHART)
     application = Application(release)
 
     release.helm("upgrade", CHART, "--reuse-values")
@@ -41,7 +41,7 @@ def rollback(machines, old):
     release.helm("rollback")
     release.await_rollout()
     application.check("rollback")
-    assert {pod.container["image"] for pod in release.pods()} == {old.image}
+    assert {pod.container["image"] for pod in release.pods()} == {past.IMAGE}
 
     release.apply("--set", "image.tag=missing")
     wait("a pod cannot start", lambda: release.pods()[-1].container["image"] == "nuthatch:missing")
