@@ -65,7 +65,7 @@ pub(crate) const ELECTION_TICKS: usize = 10;
 /// unseen must not look like a leader that was silent for all of it.
 pub const CATCH_UP_TICKS_MAX: u64 = ELECTION_TICKS as u64;
 /// The longest proposal, encoded. A transaction of the largest number of changes is below it.
-pub(crate) const PROPOSAL_BYTES_MAX: usize = 1024 * 1024;
+pub const PROPOSAL_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a machine is told about its surroundings.
 #[derive(Debug, Clone, Copy)]

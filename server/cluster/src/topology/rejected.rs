@@ -142,6 +142,9 @@ pub enum Rejected {
     /// Without it nobody could elect a leader: it is alone, or its part is being changed before another's.
     #[error("ERR Node {0} is the last voter of the metadata group")]
     LastVoter(NodeId),
+    /// The proposal would not fit an entry of the log.
+    #[error("ERR The change is too large for the cluster's metadata")]
+    TooLarge,
     /// A member may run a release that lacks the version.
     #[error("ERR Node {node} has not confirmed that it supports cluster version {version}")]
     VersionUnconfirmed {
@@ -257,11 +260,25 @@ impl Rejected {
             Self::UserChanged,
             Self::LibrariesChanged,
             Self::IntentChanged,
+            Self::IndexChanged,
+            Self::IndexExists,
             Self::TooManyMigrations(MAX_MIGRATIONS),
         ]
         .into_iter()
         .chain(node.map(Self::UnknownNode))
         .find(|known| known.to_string() == text)
         .unwrap_or(Self::Other(text))
+    }
+
+    /// Whether another change came first, so that a change that is planned again may succeed.
+    pub fn is_conflict(&self) -> bool {
+        matches!(
+            self,
+            Self::UserChanged
+                | Self::LibrariesChanged
+                | Self::IntentChanged
+                | Self::IndexChanged
+                | Self::IndexExists
+        )
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod follow;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nuthatch_cluster::topology::{Property, Rejected, ScriptRecords, Topology, TopologyChange, property};
+use nuthatch_cluster::topology::{Property, ScriptRecords, Topology, TopologyChange, property};
 use nuthatch_config::Config;
 use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
 use nuthatch_proto::resp::Args;
@@ -19,9 +19,6 @@ use crate::clients::users::Definition;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
-
-/// How often a change is proposed before the client is told of the conflict.
-const ATTEMPTS_MAX: usize = 32;
 
 #[inline]
 pub(crate) fn is_change(spec: &CommandSpec) -> bool {
@@ -91,23 +88,12 @@ impl<'a> Changes<'a> {
     /// Commits the options and scripts. Returns whether any was new.
     async fn commit(&self, node: &Node, cluster: &MetadataHandle, is_current: bool) -> Result<bool, String> {
         let scripts = self.script_change(node, &cluster.topology(), is_current);
-        for _ in 0..ATTEMPTS_MAX {
-            let topology = cluster.topology();
-            let mut changes = self.option_changes(&topology, is_current);
+        let plan = async |topology: &Topology| {
+            let mut changes = self.option_changes(topology, is_current);
             changes.extend(scripts.clone());
-            if changes.is_empty() {
-                return Ok(false);
-            }
-            // The leader would drop an oversized proposal without an answer.
-            for outcome in topology.rehearse(&changes) {
-                outcome.map_err(not_stored)?;
-            }
-            match cluster.commit(changes).await {
-                Err(ProposeError::Rejected(Rejected::IntentChanged)) => {}
-                outcome => return outcome.map(|_| true).map_err(not_stored),
-            }
-        }
-        Err(not_stored("other nodes keep changing the same option"))
+            Ok::<_, ProposeError>((!changes.is_empty()).then_some(changes))
+        };
+        cluster.update(plan).await.map_err(not_stored)
     }
 
     fn option_changes(&self, topology: &Topology, is_current: bool) -> Vec<TopologyChange> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use nuthatch_cluster::topology::{Property, Rejected, TopologyChange, property};
+use nuthatch_cluster::topology::{Property, Rejected, Topology, TopologyChange, property};
 use nuthatch_engine::record;
 use nuthatch_search::{Definitions, Edit, Error, Growth, Schema};
 
@@ -19,9 +19,6 @@ use crate::state::Node;
 use crate::state::search::{of_topology, stored_in};
 use crate::sys::headroom;
 use crate::sys::memory::BUDGET;
-
-/// How often a change is proposed while other changes of the same names come first.
-const ATTEMPTS_MAX: usize = 64;
 
 /// Each takes up to two of the 1,024 changes that a proposal may have.
 const NAMES_PER_PROPOSAL: usize = 256;
@@ -134,28 +131,18 @@ async fn update(
     cluster: &MetadataHandle,
     mut change: impl FnMut(&mut Definitions) -> Result<(), Error>,
 ) -> Result<(), ProposeError> {
-    'attempts: for _ in 0..ATTEMPTS_MAX {
-        let topology = cluster.topology();
-        let old = stored_in(&topology);
+    let plan = async |topology: &Topology| {
+        let old = stored_in(topology);
         let mut new = old.clone();
         new.remove_dangling_aliases();
         change(&mut new).map_err(|error| ProposeError::Rejected(Rejected::Other(error.to_string())))?;
-        if new == old {
-            return Ok(());
-        }
-        for changes in proposals(&old, &new) {
-            match cluster.commit(changes).await {
-                Err(ProposeError::Rejected(_)) if cluster.topology().changed() != topology.changed() => {
-                    continue 'attempts;
-                }
-                outcome => outcome?,
-            };
-        }
+        Ok::<_, ProposeError>(proposals(&old, &new))
+    };
+    if cluster.update(plan).await? {
         refresh(node);
         cluster.await_members().await;
-        return Ok(());
     }
-    Err(ProposeError::Busy)
+    Ok(())
 }
 
 /// The proposals that turn `old` into `new`. There is one, unless it would be too long.

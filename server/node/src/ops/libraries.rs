@@ -18,9 +18,6 @@ use crate::state::Node;
 use crate::state::libraries::LibraryStore;
 use crate::sys::{allocator, headroom};
 
-/// How often an edit is proposed before the conflict is reported.
-const ATTEMPTS_MAX: usize = 32;
-
 /// What the code of a library may use however short memory is.
 const HEAP_MIN: usize = 8 << 20;
 
@@ -37,7 +34,18 @@ pub(crate) enum EditError {
     Rejected(Rejected),
     /// It may succeed later, or has succeeded unnoticed.
     #[error(transparent)]
-    Undecided(#[from] ProposeError),
+    Undecided(ProposeError),
+}
+
+impl From<ProposeError> for EditError {
+    fn from(error: ProposeError) -> Self {
+        if let ProposeError::Rejected(rejected) = &error
+            && !rejected.is_conflict()
+        {
+            return Self::Rejected(rejected.clone());
+        }
+        Self::Undecided(error)
+    }
 }
 
 /// Runs the new code. If that comes from a client, a problem refuses it. Otherwise it has been
@@ -119,31 +127,27 @@ pub(crate) async fn propose(
     edit: &Edit,
     conflicts: Conflicts,
 ) -> Result<(), EditError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let topology = cluster.topology();
+    let mut outcome = Ok(());
+    let plan = async |topology: &Topology| {
         // If this finds newer libraries than those of `topology`, the proposal is rejected.
         refresh(node);
         let next = edit.changes(&node.libraries.lock().libraries, conflicts).map_err(EditError::from);
         let next = next.and_then(|changes| prepare(node, &changes, conflicts).map(|_| changes));
         // A refusal is proposed too, without updates: this node may not have heard of the last edit yet.
         let updates = next.as_ref().cloned().unwrap_or_default();
-        let change = TopologyChange::SetLibraries { expected: topology.libraries().revision, updates };
-        // The leader would drop an oversized or premature proposal without an answer.
-        if let Some(Err(rejected)) = topology.rehearse([&change]).pop() {
-            return Err(EditError::Rejected(rejected));
-        }
-        match cluster.commit(vec![change]).await {
-            Err(ProposeError::Rejected(Rejected::LibrariesChanged)) => continue,
-            outcome => outcome?,
-        };
-        refresh(node);
-        let is_repeat = matches!(edit, Edit::Delete(name) if node.libraries.lock().take_deletion(name));
-        if next.is_ok() {
-            cluster.await_members().await;
-        }
-        return if is_repeat { Ok(()) } else { next.map(drop) };
+        outcome = next.map(drop);
+        Ok::<_, EditError>([vec![TopologyChange::SetLibraries {
+            expected: topology.libraries().revision,
+            updates,
+        }]])
+    };
+    cluster.update(plan).await?;
+    refresh(node);
+    let is_repeat = matches!(edit, Edit::Delete(name) if node.libraries.lock().take_deletion(name));
+    if outcome.is_ok() {
+        cluster.await_members().await;
     }
-    Err(ProposeError::Rejected(Rejected::LibrariesChanged).into())
+    if is_repeat { Ok(()) } else { outcome }
 }
 
 /// Catches up with the topology, on a cluster node.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nuthatch_acl::{self as acl, DEFAULT_USER, Dialect, Options, User, user_name};
-use nuthatch_cluster::topology::{Rejected, TopologyChange};
+use nuthatch_cluster::topology::{Topology, TopologyChange};
 use nuthatch_config::read_acl_file;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -18,13 +18,9 @@ use crate::admin::{Call, NO_CLUSTER, config, text};
 use crate::clients::Client;
 use crate::clients::users::{Definition, Edits, Table};
 use crate::cluster::control::MetadataHandle;
-use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 use crate::state::deferral::{Deferral, Flow, Rules, Task};
 use crate::state::session::Session;
-
-/// How often an edit is proposed before the client is told of the conflict.
-const ATTEMPTS_MAX: usize = 32;
 
 /// A command that changes users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,20 +111,11 @@ impl<'a> Edit<'a> {
 
     async fn propose(&mut self, node: &Node, definitions: &[Definition]) -> Result<(), String> {
         let cluster = node.cluster.as_ref().ok_or(NO_CLUSTER)?;
-        for _ in 0..ATTEMPTS_MAX {
+        let plan = async |_: &Topology| {
             let updates = node.users.updates(|table| self.plan(node, table, definitions))?;
-            let change = TopologyChange::SetUsers { updates };
-            // The leader would drop these without an answer.
-            if let [Err(rejected @ Rejected::UsersTooLarge(_))] = &cluster.topology().rehearse([&change])[..]
-            {
-                return Err(rejected.to_string());
-            }
-            match cluster.commit(vec![change]).await {
-                Err(ProposeError::Rejected(Rejected::UserChanged)) => {}
-                outcome => return outcome.map(drop).map_err(|error| error.to_string()),
-            }
-        }
-        Err(Rejected::UserChanged.to_string())
+            Ok([vec![TopologyChange::SetUsers { updates }]])
+        };
+        cluster.update(plan).await.map(drop)
     }
 }
 

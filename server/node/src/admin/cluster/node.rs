@@ -4,7 +4,7 @@
 //! need a running node. All checks come before the one proposal, so a refused command changes nothing.
 
 use nuthatch_cluster::intent::{Plan, Request};
-use nuthatch_cluster::topology::{MAX_NODES, Property, Rejected, Shard, Topology, property};
+use nuthatch_cluster::topology::{MAX_NODES, Property, Shard, Topology, property};
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::slot::Slot;
@@ -12,10 +12,6 @@ use nuthatch_proto::slot::Slot;
 use super::words::{is, node_id};
 use super::{Call, Refusal, make};
 use crate::admin::{NOT_INTEGER, SYNTAX_ERROR};
-use crate::cluster::metadata::propose::ProposeError;
-
-/// How often a request is planned again because another one came first.
-const RETRIES: usize = 16;
 
 pub(super) async fn run(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
     if call.args.len() == 4 && is(call.args.at(2), "list") && is(call.args.at(3), "removed") {
@@ -89,17 +85,11 @@ async fn dry_run(call: &Call<'_>, request: &Request, reply: &mut ReplyWriter<'_>
 
 /// Stores the request. For a drain, returns what is left to do.
 async fn submit(call: &Call<'_>, request: &Request) -> Result<Option<String>, Refusal> {
-    for retry in 0.. {
+    let plan = async |_: &Topology| {
         let changes = checked_plan(call, request).await?.changes;
-        if changes.is_empty() {
-            break;
-        }
-        match call.handle.commit(changes).await {
-            Ok(_) => break,
-            Err(ProposeError::Rejected(Rejected::IntentChanged)) if retry < RETRIES => {}
-            Err(error) => return Err(error.to_string()),
-        }
-    }
+        Ok::<_, Refusal>((!changes.is_empty()).then_some(changes))
+    };
+    call.handle.update(plan).await?;
     // The leader would fail it over too, but later.
     if let &Request::Drain(node) = request
         && let Err(error) = call.handle.replace_primary(node).await

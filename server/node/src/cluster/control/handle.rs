@@ -31,6 +31,9 @@ use crate::cluster::shard::Replication;
 use crate::sys::clock;
 use crate::transport::peers::PeerAddress;
 
+/// How often an update is planned before its conflict is reported.
+const ATTEMPTS_MAX: usize = 64;
+
 /// What the node sees of the control plane; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct MetadataHandle {
@@ -212,7 +215,36 @@ impl MetadataHandle {
         task.await.unwrap_or(Err(ProposeError::Unavailable))
     }
 
-    /// The same, however long it takes: whoever hears of an error knows that nothing is changed later.
+    /// Commits the proposals that `plan` makes of the topology, and plans again if another change came first. Returns whether
+    /// there was any.
+    pub(crate) async fn update<P, E>(
+        &self,
+        mut plan: impl AsyncFnMut(&Topology) -> Result<P, E>,
+    ) -> Result<bool, E>
+    where
+        P: IntoIterator<Item = Vec<TopologyChange>>,
+        E: From<ProposeError>,
+    {
+        let mut has_changed = false;
+        let mut attempts = 0;
+        'attempts: loop {
+            attempts += 1;
+            for changes in plan(&self.topology()).await? {
+                match self.commit(changes).await {
+                    Ok(_) => has_changed = true,
+                    Err(ProposeError::Rejected(rejected))
+                        if rejected.is_conflict() && attempts < ATTEMPTS_MAX =>
+                    {
+                        continue 'attempts;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            return Ok(has_changed);
+        }
+    }
+
+    /// Like [`Self::commit`], however long it takes: whoever hears of an error knows that nothing is changed later.
     pub(crate) async fn insist(&self, changes: Vec<TopologyChange>) -> Result<LogIndex, ProposeError> {
         let task = self.spawn(move |shared| async move { shared.proposer.insist(changes).await });
         task.await.unwrap_or(Err(ProposeError::Unavailable))

@@ -26,8 +26,8 @@ use std::time::Instant;
 use nuthatch_cluster::metadata::{self, Machine, MetadataConfig, Persisted, ProposeError};
 use nuthatch_cluster::routing::{Served, Standing};
 use nuthatch_cluster::topology::{
-    Address, GroupId, Joiner, Migration, Node, Outcome, ProcessId, Proposal, ProposalId, RaftId, Role, Shard,
-    SlotRange, Topology, property,
+    Address, GroupId, Joiner, Migration, Node, Outcome, ProcessId, Proposal, ProposalId, RaftId, Rejected,
+    Role, Shard, SlotRange, Topology, property,
 };
 use nuthatch_proto::ids::LogIndex;
 use nuthatch_proto::rpc::{RaftMessage, RaftMessageKind};
@@ -290,7 +290,11 @@ impl Driver {
             () => match self.machine.propose(proposal) {
                 Ok(()) => None,
                 Err(ProposeError::NotLeader { .. }) => Some(NotTaken::NotLeader),
-                Err(ProposeError::TooLong) => Some(NotTaken::TooLong),
+                Err(ProposeError::TooLong) => {
+                    let error = Rejected::TooLarge.to_string();
+                    _ = answer.send(Ok(Outcome::Rejected { index: LogIndex(0), error }));
+                    return;
+                }
                 Err(ProposeError::Busy) => Some(NotTaken::Full),
             },
         };

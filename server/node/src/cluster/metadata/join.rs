@@ -192,13 +192,7 @@ impl Membership {
             self.members.raft.ask(|answer| Event::BeginJoin(target.to_string(), address, answer)).await;
         let joiner = match begun.and_then(|begun| begun) {
             Ok(joiner) => joiner,
-            Err(
-                NotTaken::NotAlone
-                | NotTaken::Full
-                | NotTaken::Joining
-                | NotTaken::NotLeader
-                | NotTaken::TooLong,
-            ) => {
+            Err(NotTaken::NotAlone | NotTaken::Full | NotTaken::Joining | NotTaken::NotLeader) => {
                 return Err(JoinError::Busy);
             }
             Err(NotTaken::Stopped) => return Err(JoinError::Unknown(NotTaken::Stopped.to_string())),

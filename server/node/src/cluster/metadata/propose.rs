@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_cluster::KnownError;
+use nuthatch_cluster::metadata::PROPOSAL_BYTES_MAX;
 use nuthatch_cluster::topology::{
     ClusterVersion, Node, Outcome, Proposal, ProposalId, Rejected, TopologyChange,
 };
@@ -84,6 +85,12 @@ pub(crate) enum ProposeError {
          repeat CLUSTER FORGET"
     )]
     VoteNeeded,
+}
+
+impl From<ProposeError> for String {
+    fn from(error: ProposeError) -> Self {
+        error.to_string()
+    }
 }
 
 /// Why a slot was not given away. `Display` is the error for the client, its code first.
@@ -286,6 +293,15 @@ impl Proposer {
 
     async fn attempt(&self, view: &View, proposal: &Proposal, hops: u32) -> Result<Outcome, Unanswered> {
         let group = view.topology.group();
+        let encoded = proposal.encode();
+        // Every node answers this alike, and the longest proposals would not even reach the leader.
+        if encoded.len() > PROPOSAL_BYTES_MAX {
+            let rejected = view.topology.rehearse(&proposal.changes).into_iter().find_map(Result::err);
+            return Ok(Outcome::Rejected {
+                index: LogIndex(0),
+                error: rejected.unwrap_or(Rejected::TooLarge).to_string(),
+            });
+        }
         if view.leads {
             let raises =
                 proposal.changes.iter().any(|change| matches!(change, TopologyChange::RaiseVersion { .. }));
@@ -307,7 +323,7 @@ impl Proposer {
         }
         let request = ProposeRequest {
             group_id: group.0.to_vec().into(),
-            proposal: proposal.encode().into(),
+            proposal: encoded.into(),
             hops: hops + 1,
             after: if view.applies_log() { 0 } else { view.topology.applied().0 },
         };

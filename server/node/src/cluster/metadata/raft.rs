@@ -44,9 +44,6 @@ pub(crate) enum NotTaken {
     /// It cannot now: not the leader, or about to join another group.
     #[error("not the leader")]
     NotLeader,
-    /// It would not fit an entry of the log.
-    #[error("the change is too large")]
-    TooLong,
     /// It is about to join another group.
     #[error("the node is about to join a cluster")]
     Joining,
