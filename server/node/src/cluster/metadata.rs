@@ -33,6 +33,7 @@ pub(crate) mod raft_log;
 pub(crate) mod reattach;
 mod reclaim;
 pub(crate) mod register;
+mod retry;
 pub(crate) mod rollback;
 pub(crate) mod seeds;
 pub(crate) mod shared;
@@ -44,5 +45,6 @@ pub(crate) mod view;
 
 pub(crate) use self::members::Members;
 pub(crate) use self::raft::{Event, NotTaken, Raft};
+pub(crate) use self::retry::Retry;
 pub(crate) use self::shared::Shared;
 pub(crate) use self::view::{MemberOptions, Rules, View, Views};

@@ -6,30 +6,27 @@
 //! Not waited for: a node that does not answer, or was forgotten before this process began. The first is of no use to the group as it is.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nuthatch_cluster::topology::Topology;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::MetadataHandle;
-use crate::cluster::metadata::Members;
 use crate::cluster::metadata::membership::DISMISSAL;
 use crate::cluster::metadata::propose::ProposeError;
+use crate::cluster::metadata::{Members, Retry};
 use crate::transport::outbox::Reports;
-
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(20);
 
 impl MetadataHandle {
     /// Waits until no forgotten node that runs is a voter. `before` is a topology that still had the one that is meant.
     pub(crate) async fn await_departures(&self, before: Arc<Topology>) -> Result<(), ProposeError> {
         let (shared, begun) = (Arc::clone(&self.shared), Instant::now());
         let waiting = async move {
+            let mut retry = Retry::new(&shared.views);
             while is_any_needed(&shared.members, &before).await {
                 if begun.elapsed() >= DISMISSAL {
                     return Err(ProposeError::VoteNeeded);
                 }
-                sleep(PAUSE).await;
+                retry.wait().await;
             }
             Ok(())
         };

@@ -9,9 +9,7 @@ use tokio::time::sleep;
 
 use super::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
-use crate::cluster::metadata::{View, placement};
-
-const INTERVAL: Duration = Duration::from_millis(200);
+use crate::cluster::metadata::{Retry, View, placement};
 
 /// Longer, because each attempt at a failover may pause the shard's clients.
 const RETRY: Duration = Duration::from_secs(3);
@@ -21,7 +19,8 @@ impl MetadataHandle {
         let acts = |view: &View| view.leads && view.is_registered();
         let due = |view: &View| (acts(view) && intent::is_pending(&view.topology)).then_some(());
         while self.shared.views.until(due).await.is_some() {
-            sleep(INTERVAL).await;
+            // A step also depends on which members answer, and that changes no view.
+            Retry::new(&self.shared.views).wait().await;
             let view = self.view();
             for step in placement::removal_steps(&self.shared, &view).into_iter().filter(|_| acts(&view)) {
                 let Err(error) = self.take_step(&view.topology, &step).await else { break };

@@ -16,18 +16,17 @@ use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::{SurveyRequest, SurveyResponse};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 use self::plan::Plan;
 use super::MetadataHandle;
-use crate::cluster::metadata::{Event, Members, Shared, identity};
+use crate::cluster::metadata::{Event, Members, Retry, Shared, identity};
 use crate::cluster::replication::wire;
 use crate::cluster::shard;
 
 /// How long to wait for the survivors to move to the new group.
 const REGROUP_TIMEOUT: Duration = Duration::from_secs(25);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a recovery did not complete. `Display` is the error for the client.
 #[derive(Debug, thiserror::Error)]
@@ -94,19 +93,21 @@ async fn apply(shared: Arc<Shared>, plan_id: String) -> Result<(), RecoverError>
 }
 
 async fn regrouped(members: &Members, topology: &Topology) {
+    let mut retry = Retry::new(&members.views);
     for node in topology.nodes().filter(|node| node.id != members.views.get().me) {
         while !members
             .probe(&members.address_of(node))
             .await
             .is_ok_and(|answer| answer.group_id[..] == topology.group().0)
         {
-            sleep(POLL_INTERVAL).await;
+            retry.wait().await;
         }
     }
-    while members.views.get().topology.nodes_in_role(Role::Voter).count() < voters_for(topology.nodes().len())
-    {
-        sleep(POLL_INTERVAL).await;
-    }
+    let voters = voters_for(topology.nodes().len());
+    members
+        .views
+        .until(|view| (view.topology.nodes_in_role(Role::Voter).count() >= voters).then_some(()))
+        .await;
 }
 
 async fn make_plan(shared: &Arc<Shared>, request: SurveyRequest) -> Result<Plan, RecoverError> {

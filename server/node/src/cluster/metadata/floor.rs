@@ -9,11 +9,10 @@ use futures_util::future::join_all;
 use nuthatch_cluster::topology::{ClusterVersion, Role, Topology, TopologyChange};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::rpc::{ProbeRequest, ProbeResponse, SurveyRequest};
-use tokio::time::timeout;
 use tonic::Request;
 
 use super::members::SURVEY_TIMEOUT;
-use super::{Shared, View};
+use super::{Retry, Shared};
 use crate::transport::peers::{Client, PeerAddress, Peers};
 
 /// How many members are asked. The voters come first, and no cluster runs without them.
@@ -88,12 +87,9 @@ pub(crate) async fn check_members(peers: &Peers, topology: &Topology, me: NodeId
 
 /// Returns once the cluster has the oldest version. Exits if an older peer has started meanwhile: nothing was served yet.
 pub(crate) async fn raise(shared: Arc<Shared>) {
-    let is_raised = |view: &View| view.topology.version() >= ClusterVersion::OLDEST;
-    loop {
+    let mut retry = Retry::after(CHECK_INTERVAL, &shared.views);
+    while shared.view().topology.version() < ClusterVersion::OLDEST {
         let view = shared.view();
-        if is_raised(&view) {
-            return;
-        }
         if let Err(error) = check_members(&shared.peers, &view.topology, view.me).await {
             tracing::error!(%error, "Exiting: an older release is running");
             std::process::exit(1);
@@ -105,7 +101,6 @@ pub(crate) async fn raise(shared: Arc<Shared>) {
         {
             tracing::debug!(%error, "Cluster version not raised yet");
         }
-        let has_news = |now: &View| (is_raised(now) || now.leads != view.leads).then_some(());
-        let _ = timeout(CHECK_INTERVAL, shared.views.until(has_news)).await;
+        retry.wait().await;
     }
 }

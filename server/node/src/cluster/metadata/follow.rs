@@ -30,7 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Status, Streaming};
 
-use super::{Event, Members, Raft, Shared, View};
+use super::{Event, Members, Raft, Retry, Shared, View};
 use crate::transport::peers::{PeerAddress, StreamBuffer};
 
 /// How long a node without a leader goes on to be a source, and a voter waits before it follows.
@@ -50,9 +50,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A stream that ends sooner counts as a failed attempt.
 const STABLE: Duration = Duration::from_secs(10);
-
-/// How long to wait before the next source is asked.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// The topologies applied here that are newer than `after`, until this node has had no leader for a while.
 pub(crate) fn lead(
@@ -169,7 +166,7 @@ pub(crate) async fn follow(members: Arc<Members>, parity: Option<usize>) {
             }
         })
     };
-    let mut backoff = members.backoff(PAUSE);
+    let mut retry = Retry::new(&members.views);
     for turn in 0_usize.. {
         if !must_follow(&mut views).await {
             return;
@@ -189,13 +186,13 @@ pub(crate) async fn follow(members: Arc<Members>, parity: Option<usize>) {
         // Of two streams, the other may still hear that leader.
         let had_leader = parity.is_some() || members.raft.said_to_lead.lock().take().is_some();
         if had_leader && began.elapsed() > STABLE {
-            backoff.reset();
+            retry.reset();
         }
         members.probes.hurry();
         if let Err(status) = ended {
             tracing::debug!(%source, error = status.message(), "Topology stream ended");
         }
-        sleep(members.retry_delay(&mut backoff)).await;
+        retry.wait().await;
     }
 }
 
@@ -203,6 +200,7 @@ pub(crate) async fn follow(members: Arc<Members>, parity: Option<usize>) {
 /// enough without it, so whatever fails here is merely tried again.
 pub(crate) async fn follow_leader(members: Arc<Members>) {
     let mut views = members.views.subscribe();
+    let mut retry = Retry::new(&members.views);
     while let Ok(view) = views.wait_for(|view| awaits_handover(view)).await.map(|view| Arc::clone(&view)) {
         if let Some(leader) = members.raft.presumed_leader(&view) {
             let following = async {
@@ -216,10 +214,10 @@ pub(crate) async fn follow_leader(members: Arc<Members>) {
             };
             tokio::select! {
                 _ = following => {}
-                _ = views.wait_for(|view| !is_of_use(view)) => {}
+                _ = views.wait_for(|view| !is_of_use(view)) => retry.reset(),
             }
         }
-        sleep(PAUSE).await;
+        retry.wait().await;
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use super::floor::{self, PeerVersion};
 use super::membership::Membership;
 use super::propose::ProposeError;
-use super::{Event, NotTaken, duplicates, founding};
+use super::{Event, NotTaken, Retry, duplicates, founding};
 use crate::transport::credentials::with_logins;
 use crate::transport::peers::{CallError, Client, PeerAddress};
 
@@ -170,9 +170,10 @@ impl Membership {
 
     /// Repeats a Join until its fate is known.
     pub(crate) async fn resume_join(self: Arc<Self>, target: PeerAddress) {
-        let mut backoff = self.members.backoff(RESUME_PAUSE);
+        let mut retry = Retry::after(RESUME_PAUSE, &self.views);
+        retry.presumed_nodes = PRESUMED_JOINERS;
         while self.views.get().joining {
-            sleep(Duration::from_millis(backoff.next_ms(PRESUMED_JOINERS))).await;
+            retry.wait().await;
             match self.join_once(&target).await {
                 Ok(()) => tracing::info!(via = %target, "Joined the cluster"),
                 Err(JoinError::Refused(text)) => {

@@ -4,18 +4,15 @@
 //! with another layout or fewer databases cannot join.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nuthatch_cluster::placement::form_single_shard;
 use nuthatch_cluster::topology::{DATABASES, LAYOUT, Layout, Property, Topology, TopologyChange, property};
 use nuthatch_engine::Engine;
-use tokio::time::sleep;
 use tonic::Request;
 
+use super::Retry;
 use super::{Shared, View};
 use crate::effects::Effects;
-
-const RETRY: Duration = Duration::from_millis(100);
 
 /// The node's options, and the parts of it that follow the topology.
 pub(crate) struct NodeLayout {
@@ -143,6 +140,7 @@ pub(crate) fn found_alone(shared: &Arc<Shared>, seeds: usize) {
     let task = Arc::clone(shared);
     shared.runtime.spawn(async move {
         task.membership.founding.listen().await;
+        let mut retry = Retry::new(&task.views);
         while let Some(view) = Some(task.view()).filter(|view| is_blank(&view.topology)) {
             let may_found =
                 !view.joining && !task.membership.will_join() && task.membership.founding.caller().is_none();
@@ -152,7 +150,7 @@ pub(crate) fn found_alone(shared: &Arc<Shared>, seeds: usize) {
             {
                 tracing::debug!(%error, "Slots not assigned yet");
             }
-            sleep(RETRY).await;
+            retry.wait().await;
         }
         task.membership.founding.end();
     });

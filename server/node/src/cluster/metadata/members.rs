@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::metadata::pacing::Backoff;
 use nuthatch_cluster::topology::{Address, MAX_NODES, Node, RaftId, Role};
 use nuthatch_proto::rpc::{
     ProbeRequest, ProbeResponse, RaftMessage, RaftRequest, SurveyRequest, SurveyResponse,
@@ -23,9 +22,6 @@ use crate::transport::callers::Callers;
 use crate::transport::credentials::with_logins;
 use crate::transport::outbox::Reports;
 use crate::transport::peers::{CallError, Client, PeerAddress, Peers};
-
-/// How many others a proxy-only node expects to be retrying with it. Those that have yet to join are not listed.
-const PRESUMED_PROXY_NODES: usize = 128;
 
 /// How many addresses are remembered that the topology does not have (yet).
 const HINTS_MAX: usize = 2 * MAX_NODES;
@@ -108,25 +104,6 @@ impl Members {
         let seen = self.presence.peers(voters.clone(), clock::now(), self.views.rules().node_timeout);
         let there = |node: &&Node| seen.get(&node.id).is_some_and(|peer| peer.connected);
         voters.clone().find(there).map(|node| node.raft_id)
-    }
-
-    /// A backoff whose jitter differs from that of other nodes.
-    pub(super) fn backoff(&self, first: Duration) -> Backoff {
-        Backoff::new(
-            first.as_millis() as u64,
-            u128::from_le_bytes(self.views.get().process.0) as u64 ^ clock::lease(),
-        )
-    }
-
-    /// The next delay of a retry that all members may be making.
-    pub(super) fn retry_delay(&self, backoff: &mut Backoff) -> Duration {
-        let topology = &self.views.get().topology;
-        let nodes = if self.is_proxy_only {
-            topology.proxy_nodes().len().max(PRESUMED_PROXY_NODES)
-        } else {
-            topology.nodes().len()
-        };
-        Duration::from_millis(backoff.next_ms(nodes))
     }
 
     /// Notes where the sender of Raft messages is, and queues them.

@@ -11,8 +11,6 @@ use tokio::time::sleep;
 use super::propose::Proposer;
 use super::{MemberOptions, Members, Shared, View, Views, presence};
 
-const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
-
 /// How long the topology must be unchanged before a swap, so that tools which assign replicas can finish.
 const QUIET: Duration = Duration::from_secs(3);
 
@@ -31,12 +29,7 @@ pub(crate) async fn publish_profile(proposer: Arc<Proposer>) {
         changes.extend(proposer.layout.unpublished(view));
         (!changes.is_empty()).then_some(changes)
     };
-    while let Some(changes) = proposer.views.until(due).await {
-        if let Err(error) = proposer.propose(changes).await {
-            tracing::debug!(%error, "Zone and failover options not published yet");
-        }
-        sleep(PUBLISH_INTERVAL).await;
-    }
+    proposer.reconcile("this node's zone, ports and failover options", due).await;
 }
 
 /// The cluster's `cluster-replicas`, or the higher one of a node that awaits its role. New nodes get a raised count

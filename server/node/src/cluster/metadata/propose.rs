@@ -22,12 +22,12 @@ use nuthatch_proto::rpc::{ProposeRequest, propose_response};
 use nuthatch_proto::slot::Slot;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::layout::NodeLayout;
 use super::majority::NoMajority;
 use super::numbers::{ProposalNumbers, TooMany};
-use super::{Event, Members, NotTaken, View, Views};
+use super::{Event, Members, NotTaken, Retry, View, Views};
 use crate::transport::peers::{Client, PeerAddress, Peers};
 
 /// How long a proposal may take, elections included.
@@ -44,7 +44,10 @@ const ATTEMPT: Duration = Duration::from_millis(1500);
 const NEXT_VOTER: Duration = Duration::from_millis(100);
 
 /// How long to wait between two attempts if nothing changes.
-const PAUSE: Duration = Duration::from_millis(50);
+const FIRST_DELAY: Duration = Duration::from_millis(50);
+
+/// The same after a rejection.
+const REJECTED_DELAY: Duration = Duration::from_secs(5);
 
 /// Why a proposal did not become part of the topology. `Display` is the error for the client, its code first.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -155,6 +158,27 @@ impl Proposer {
         timeout(DEADLINE, applied).await.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
+    /// Proposes what `due` returns whenever it returns changes, for as long as the node runs. `subject` is for the log.
+    pub(crate) async fn reconcile(
+        &self,
+        subject: &str,
+        mut due: impl FnMut(&View) -> Option<Vec<TopologyChange>>,
+    ) {
+        let mut retry = Retry::new(&self.views);
+        while let Some(changes) = self.views.until(&mut due).await {
+            match self.propose(changes).await {
+                Ok(_) => retry.reset(),
+                Err(error @ ProposeError::Rejected(_)) => {
+                    tracing::warn!(%error, "Cannot apply {subject} yet");
+                    // Each attempt takes a log entry.
+                    Retry::after(REJECTED_DELAY, &self.views).wait().await;
+                }
+                Err(error) => tracing::debug!(%error, "Cannot apply {subject} yet"),
+            }
+            retry.wait().await;
+        }
+    }
+
     fn timed_out(&self) -> ProposeError {
         self.members.missing_majority().map_or(ProposeError::Unavailable, ProposeError::NoMajority)
     }
@@ -200,11 +224,12 @@ impl Proposer {
 
     /// The same for several, all or none.
     pub(crate) async fn decide_changes(&self, changes: Vec<TopologyChange>) -> Outcome {
+        let mut retry = Retry::after(FIRST_DELAY, &self.views);
         loop {
             match self.decide_in_turn(changes.clone()).await {
                 Ok(outcome) => return outcome,
                 // It was not even proposed.
-                Err(ProposeError::Busy) => sleep(PAUSE).await,
+                Err(ProposeError::Busy) => retry.wait().await,
                 Err(error) => {
                     return Outcome::Rejected { index: LogIndex(0), error: error.to_string() };
                 }
@@ -240,8 +265,9 @@ impl Proposer {
         };
         // The gate must not stay shut because the queue is full, and whoever is told that the slot stays may write to it at
         // once.
+        let mut retry = Retry::after(FIRST_DELAY, &self.views);
         while self.members.raft.ask(|done| Event::Release(slot, done)).await == Err(NotTaken::Full) {
-            sleep(PAUSE).await;
+            retry.wait().await;
         }
         given
     }
@@ -250,7 +276,7 @@ impl Proposer {
     async fn decide(&self, proposal: &Proposal) -> Result<Outcome, ProposeError> {
         let mut views = self.views.subscribe();
         let origin = views.borrow().topology.origin();
-        let mut backoff = self.members.backoff(PAUSE);
+        let mut retry = Retry::after(FIRST_DELAY, &self.views);
         loop {
             let view = Arc::clone(&views.borrow_and_update());
             let group = view.topology.group();
@@ -272,9 +298,7 @@ impl Proposer {
                 },
                 _ = views.wait_for(changed) => continue,
             }
-            // A large cluster changes all the time while it is overloaded.
-            let is_news = |now: &Arc<View>| changed(now) || !(now.is_large() || Arc::ptr_eq(now, &view));
-            let _ = timeout(self.members.retry_delay(&mut backoff), views.wait_for(is_news)).await;
+            retry.wait().await;
         }
     }
 
@@ -349,12 +373,11 @@ impl Proposer {
         // A slow leader of a large cluster must not get each proposal through every voter.
         let first_delay =
             if view.is_large() || self.members.is_proxy_only { ATTEMPT / 3 } else { NEXT_VOTER };
-        let (mut asked, mut backoff) = (JoinSet::new(), self.members.backoff(first_delay));
+        let mut asked = JoinSet::new();
+        let mut retry = Retry::after(first_delay, &self.views);
         for voter in voters.iter().cycle() {
             asked.spawn(hand(Arc::clone(&self.members.peers), voter.clone(), request.clone()));
-            if let Ok((outcome, topology)) =
-                timeout(self.members.retry_delay(&mut backoff), first_answer(&mut asked)).await
-            {
+            if let Ok((outcome, topology)) = timeout(retry.next_delay(), first_answer(&mut asked)).await {
                 self.members.raft.learn(&topology);
                 return Ok(outcome);
             }

@@ -12,13 +12,13 @@ use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{ClusterVersion, Joiner, Proposal, Role, Topology, TopologyChange};
 use nuthatch_proto::rpc::{ProbeResponse, SurveyRequest};
 use nuthatch_proto::slot::SLOT_COUNT;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::floor::OlderPeer;
 use super::join::{resolve, without_code};
 use super::members::SURVEY_TIMEOUT;
 use super::seeds::ask_seed;
-use super::{Event, Members, Shared, View, identity};
+use super::{Event, Members, Retry, Shared, View, identity};
 use crate::transport::credentials::with_logins;
 use crate::transport::peers::{Client, PeerAddress};
 
@@ -43,12 +43,12 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keeps this node in its cluster until it leaves.
 pub(crate) async fn stay_joined(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
-    let mut backoff = shared.members.backoff(RETRY);
+    let mut retry = Retry::after(RETRY, &shared.views);
     shared.membership.founding.begin();
     loop {
         let view = shared.view();
         if view.is_proxy_node() && shared.raft.contact(&view) == MetadataContact::Valid {
-            backoff.reset();
+            retry.reset();
             shared.membership.founding.set_error(None);
             let is_forgotten = |view: &View| (!view.is_proxy_node()).then_some(());
             let _ = timeout(CHECK_INTERVAL, shared.views.until(is_forgotten)).await;
@@ -59,7 +59,7 @@ pub(crate) async fn stay_joined(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
             tracing::warn!(error, "Cannot join the cluster yet; retrying");
         }
         shared.membership.founding.set_error(error);
-        sleep(shared.members.retry_delay(&mut backoff)).await;
+        retry.wait().await;
     }
 }
 

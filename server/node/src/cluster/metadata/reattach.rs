@@ -13,17 +13,15 @@ use nuthatch_cluster::topology::property::lossless_since;
 use nuthatch_cluster::topology::{Node, NodeState, Shard, Topology};
 use nuthatch_proto::ids::{Epoch, Timestamp};
 use nuthatch_proto::rpc::ReattachRequest;
-use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::{Shared, View};
 use crate::sys::clock;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
 /// How many of this node's proxy clients have state at the primary of each epoch.
 #[derive(Debug, Default)]
-pub(crate) struct Attachments(Mutex<BTreeMap<(Epoch, Attached), isize>>);
+pub(crate) struct Attachments(watch::Sender<BTreeMap<(Epoch, Attached), isize>>);
 
 /// Counts as one of them until it is dropped.
 pub(crate) struct Attachment {
@@ -50,9 +48,12 @@ impl Attachment {
     }
 
     fn count(&self, change: isize) {
-        let mut counts = self.all.0.lock();
-        *counts.entry((self.epoch, self.kind)).or_default() += change;
-        counts.retain(|_, count| *count > 0);
+        self.all.0.send_if_modified(|counts| {
+            *counts.entry((self.epoch, self.kind)).or_default() += change;
+            counts.retain(|_, count| *count > 0);
+            // Only a failover waits.
+            self.all.0.receiver_count() > 0
+        });
     }
 }
 
@@ -132,10 +133,16 @@ pub(crate) async fn wait(shared: &Shared, epoch: Epoch) {
             let planned = lossless_since(topology, shard.id, shard.epoch);
             let is_behind =
                 |&(at, kind): &(Epoch, _)| at < epoch && (kind == Attached::Subscriptions || at >= planned);
-            shard.epoch >= epoch && !shared.forwarding.attachments.0.lock().keys().any(is_behind)
+            shard.epoch >= epoch && !shared.forwarding.attachments.0.borrow().keys().any(is_behind)
         })
     };
+    let mut views = shared.views.subscribe();
+    let mut attachments = shared.forwarding.attachments.0.subscribe();
     while !is_done(&shared.view().topology) {
-        sleep(POLL_INTERVAL).await;
+        // `shared` holds both senders.
+        tokio::select! {
+            _ = views.changed() => {}
+            _ = attachments.changed() => {}
+        }
     }
 }

@@ -6,26 +6,19 @@
 
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
-use std::time::Duration;
 
 use nuthatch_cluster::topology::{Address, ClusterVersion, GroupId, RESTART_EMPTY, Rejected, TopologyChange};
-use tokio::time::sleep;
 
 use super::duplicates::exit_if_duplicate;
 use super::propose::{ProposeError, Proposer};
-use super::{Event, Members, Shared, View, Views};
+use super::{Event, Members, Retry, Shared, View, Views};
 use crate::effects::Effects;
-
-/// How long to wait after a registration that was not answered.
-const PAUSE: Duration = Duration::from_millis(200);
-
-/// How long to wait after the group has refused to have this node as a witness.
-const WITNESS_PAUSE: Duration = Duration::from_secs(5);
 
 /// Registers whenever the group does not know this process, for as long as the process lives.
 pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
     let copy = effects.disk.loaded().await.map(|copy| copy.report);
-    let (mut views, mut backoff) = (shared.views.subscribe(), shared.members.backoff(PAUSE));
+    let mut views = shared.views.subscribe();
+    let mut retry = Retry::new(&shared.views);
     loop {
         let unknown = |view: &Arc<View>| {
             !view.joining && !view.is_registered() && view.topology.version() >= ClusterVersion::OLDEST
@@ -54,7 +47,7 @@ pub(crate) async fn register(shared: Arc<Shared>, effects: Arc<Effects>) {
                     exit_if_duplicate(rejected);
                 }
                 tracing::warn!(%error, "Cannot register with the cluster yet; retrying");
-                sleep(shared.members.retry_delay(&mut backoff)).await;
+                retry.wait().await;
             }
         }
     }
@@ -74,8 +67,9 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
             () = shared.members.announce.changed() => {}
             () = shared.members.probes.next_turn() => {}
         }
+        let mut retry = Retry::new(&shared.views);
         while !is_announced(&shared).await {
-            sleep(PAUSE).await;
+            retry.wait().await;
         }
     }
 }
@@ -96,19 +90,15 @@ async fn is_announced(shared: &Shared) -> bool {
 
 /// Tells a cluster that has not agreed on a durability which one this node was started with, for as long as the process lives.
 pub(crate) async fn share_policy(shared: Arc<Shared>) {
-    let mut views = shared.views.subscribe();
     let news = |view: &View| TopologyChange::share_policy(&view.topology, shared.views.rules().policy);
     // One that has only joined does not decide for those that serve.
     let has_data =
         |view: &View| view.topology.shard_of(view.me).is_some_and(|own| view.topology.has_slots(own.id));
-    let is_due = |view: &Arc<View>| {
-        view.is_registered() && !view.is_alone() && !news(view).is_empty() && has_data(view)
+    let due = |view: &View| {
+        let is_due = view.is_registered() && !view.is_alone() && !news(view).is_empty() && has_data(view);
+        is_due.then(|| news(view))
     };
-    while let Ok(changes) = views.wait_for(is_due).await.map(|view| news(&view)) {
-        if shared.proposer.propose(changes).await.is_err() {
-            sleep(PAUSE).await;
-        }
-    }
+    shared.proposer.reconcile("the durability options", due).await;
 }
 
 /// Tells the group whether this node is a witness, for as long as the process lives.
@@ -116,20 +106,9 @@ pub(crate) async fn be_witness(proposer: Arc<Proposer>) {
     let due = |view: &View| {
         let witness = proposer.views.rules().witness;
         let known = view.topology.node(view.me).filter(|_| view.is_registered() && !view.joining)?;
-        (known.witness != witness).then_some(TopologyChange::SetWitness { node: view.me, witness })
+        (known.witness != witness).then(|| vec![TopologyChange::SetWitness { node: view.me, witness }])
     };
-    while let Some(change) = proposer.views.until(due).await {
-        match proposer.propose(vec![change]).await {
-            Ok(_) => {}
-            Err(error @ ProposeError::Rejected(_)) => {
-                tracing::warn!(%error, "Cannot apply option 'witness' yet");
-                sleep(WITNESS_PAUSE).await;
-            }
-            // It is repeated soon, because the leader would otherwise give this node a shard.
-            Err(error) => tracing::debug!(%error, "Cannot apply option 'witness' yet"),
-        }
-        sleep(PAUSE).await;
-    }
+    proposer.reconcile("option 'witness'", due).await;
 }
 
 /// The address to register with: configured, or the one the group knows if this machine still has it, or the one towards

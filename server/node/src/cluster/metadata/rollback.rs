@@ -13,7 +13,7 @@ use nuthatch_proto::rpc::SurveyRequest;
 use tokio::time::sleep;
 
 use super::propose::Proposer;
-use super::{Event, Members, View};
+use super::{Event, Members, Retry, View};
 
 /// Between attempts. It also keeps the comparison out of the way of a failover.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,11 +30,12 @@ pub(super) fn log(index: &str) {
 pub(super) async fn report(proposer: Arc<Proposer>, lost: LogIndex) {
     let group = proposer.views.get().topology.group();
     let mut changes = vec![Property::RolledBack(Some(lost)).into()];
+    let mut retry = Retry::after(PAUSE, &proposer.views);
     // A node never goes back to a lower index, so empty entries take the group's log past the lost one.
     while proposer.views.get().topology.group() == group {
         match proposer.decide_changes(std::mem::take(&mut changes)).await.index() {
             index if index > lost => return,
-            LogIndex(0) => sleep(PAUSE).await,
+            LogIndex(0) => retry.wait().await,
             _ => {}
         }
     }

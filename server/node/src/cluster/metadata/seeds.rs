@@ -27,14 +27,11 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::propose::Proposer;
-use super::{Members, Shared, View, duplicates, succession};
+use super::{Members, Retry, Shared, View, duplicates, succession};
 use crate::transport::peers::{CallError, PeerAddress};
 
 /// How long looking nodes wait for seeds that do not answer.
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// How long to wait before the seeds are asked again.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// For so long after a cluster has all slots, redis-cli may still be about to make replicas of the nodes without any.
 const FORMED_WITHIN: Duration = Duration::from_secs(5);
@@ -63,7 +60,8 @@ const MEMBER_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
     // A node that leaves its cluster later shall stay alone: it joins by itself at the start only.
     join_any(&shared, &seeds).await;
-    let (mut has_blank_seeds, mut backoff) = (false, shared.members.backoff(MEMBER_PAUSE));
+    let mut has_blank_seeds = false;
+    let mut retry = Retry::after(MEMBER_PAUSE, &shared.views);
     let may_ask = |view: &View| !view.is_alone() && (view.leads || !view.applies_log());
     while has_blank_seeds || shared.views.until(|view| may_ask(view).then_some(())).await.is_some() {
         let view = shared.view();
@@ -71,7 +69,7 @@ pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
         let misses_member =
             view.leads && view.topology.nodes().any(|node| shared.members.presence.is_missing(node.id));
         if hears && !misses_member && !has_blank_seeds {
-            backoff.reset();
+            retry.reset();
             shared.members.probes.next_turn().await;
             continue;
         }
@@ -92,7 +90,11 @@ pub(crate) async fn use_seeds(shared: Arc<Shared>, seeds: Vec<PeerAddress>) {
                 }
             }
         }
-        sleep(if view.leads { MEMBER_PAUSE } else { shared.members.retry_delay(&mut backoff) }).await;
+        // Only one node leads, so it need not back off.
+        if view.leads {
+            retry.reset();
+        }
+        retry.wait().await;
     }
 }
 
@@ -108,13 +110,15 @@ fn any_cluster(answers: &[(PeerAddress, ProbeResponse)]) -> bool {
 
 /// Looks for a cluster among the seeds until this node is a member of one. That it looks is said from the start, before this.
 async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
-    let (begun, mut backoff, mut nodes) = (Instant::now(), shared.members.backoff(PAUSE), 0);
+    let begun = Instant::now();
+    let mut retry = Retry::new(&shared.views);
     let (mut logged, mut logged_copy, mut was_called) = (false, false, false);
     // The sole survivor of a forced recovery is a cluster, and its seeds may be former members.
     while shared.view().is_alone() && shared.view().topology.generation() == 0 {
         if !shared.view().joining {
             let (answers, silent) = ask_all(&shared.members, seeds).await;
-            nodes = answers.iter().map(|(_, answer)| answer.known_nodes as usize).fold(nodes, usize::max);
+            let sizes = answers.iter().map(|(_, answer)| answer.known_nodes as usize);
+            retry.presumed_nodes = sizes.fold(retry.presumed_nodes, usize::max);
             if answers.is_empty() && !logged {
                 let asked: Vec<_> = seeds.iter().map(ToString::to_string).collect();
                 tracing::warn!(
@@ -165,7 +169,7 @@ async fn join_any(shared: &Arc<Shared>, seeds: &[PeerAddress]) {
                 shared.membership.founding.set_error(called.or_else(|| silent_seeds(&silent)));
             }
         }
-        sleep(Duration::from_millis(backoff.next_ms(nodes))).await;
+        retry.wait().await;
     }
     shared.membership.set_will_join(false);
     shared.membership.founding.end();
@@ -209,6 +213,7 @@ pub(crate) async fn share_rebalancing(shared: Arc<Shared>) {
 /// Has the cluster move slots by itself, unless somebody says otherwise.
 async fn move_slots_unasked(proposer: &Proposer) {
     let group = proposer.views.get().topology.group();
+    let mut retry = Retry::new(&proposer.views);
     loop {
         let view = proposer.views.get();
         if view.topology.group() != group || view.topology.setting(AUTOMATIC).is_some() {
@@ -219,7 +224,7 @@ async fn move_slots_unasked(proposer: &Proposer) {
             proposer.propose(vec![TopologyChange::Config { key: AUTOMATIC.to_owned(), value }]).await
         {
             tracing::debug!(%error, "Cannot enable automatic rebalancing yet");
-            sleep(PAUSE).await;
+            retry.wait().await;
         }
     }
 }

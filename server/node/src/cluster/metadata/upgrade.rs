@@ -1,14 +1,10 @@
 //! Raises the cluster version once every member has reported support for it in a probe.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nuthatch_cluster::topology::TopologyChange;
-use tokio::time::sleep;
 
-use super::{Shared, View};
-
-const INTERVAL: Duration = Duration::from_millis(250);
+use super::{Retry, Shared, View};
 
 /// Runs on every node and acts on the metadata leader.
 pub(crate) async fn raise_version(shared: Arc<Shared>) {
@@ -16,8 +12,10 @@ pub(crate) async fn raise_version(shared: Arc<Shared>) {
         let own = shared.views.options.lock().max_version;
         (view.leads && !view.joining && view.topology.version() < own).then_some(own)
     };
+    let mut retry = Retry::new(&shared.views);
     while shared.views.until(due).await.is_some() {
-        sleep(INTERVAL).await;
+        // The reports arrive with the probes, which change no view.
+        retry.wait().await;
         let view = shared.view();
         let Some(own) = due(&view) else { continue };
         let mut supported = shared.members.presence.versions();

@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::metadata::Views;
 use crate::cluster::metadata::propose::{ProposeError, Proposer};
+use crate::cluster::metadata::{Retry, Views};
 
 /// How often a move is begun.
 const ATTEMPTS: u32 = 6;
@@ -97,12 +97,13 @@ impl Moves {
     /// Has slots begin to move. While there are too many migrations it waits.
     pub(crate) async fn begin_moves(&self, changes: Vec<TopologyChange>) -> Result<(), ProposeError> {
         let begun = Instant::now();
+        let mut retry = Retry::new(&self.views);
         loop {
             match self.proposer.propose(changes.clone()).await {
                 Err(ProposeError::Rejected(Rejected::TooManyMigrations(_)))
                     if begun.elapsed() < ROOM_WITHIN =>
                 {
-                    sleep(PAUSE).await
+                    retry.wait().await
                 }
                 begun => return begun.map(|_| ()),
             }
