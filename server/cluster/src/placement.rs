@@ -16,7 +16,7 @@ pub use self::single::form_single_shard;
 use crate::topology::{Grant, Migration, Node, RaftId, Shard, Topology, TopologyChange, property};
 
 /// The option, and the member setting, that names a node's machine.
-pub const MACHINE: &str = "cluster-announce-machine";
+pub(crate) const MACHINE: &str = "cluster-announce-machine";
 
 /// Empty if the node has published none.
 fn machine<'a>(topology: &'a Topology, node: &Node) -> &'a str {

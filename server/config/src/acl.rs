@@ -3,33 +3,16 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 
-use nuthatch_acl::{DEFAULT_USER, Dialect, Options, Renames, Users, file};
+use nuthatch_acl::{DEFAULT_USER, Options, Renames, Users, file};
 
 use crate::error::{ConfigError, Place};
 use crate::source::Line;
-use crate::values::Values;
+use crate::{AclSettings, OptionSpec};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
-
-/// The options for access control.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AclSettings {
-    /// `aclfile`.
-    pub file: Option<PathBuf>,
-    /// How rules are interpreted.
-    pub options: Options,
-    /// `acllog-max-len`.
-    pub log_max_len: usize,
-    /// `user-max-connections`.
-    pub max_connections: PerUser,
-    /// `user-max-commands-per-second`.
-    pub max_rate: PerUser,
-    /// `audit-logfile`.
-    pub audit_logfile: Option<PathBuf>,
-}
 
 /// A limit for each user, written as pairs of a name and a number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -75,39 +58,6 @@ impl FromStr for PerUser {
     }
 }
 
-impl Values {
-    pub(crate) fn check_user_databases(&self) -> Result<(), ConfigError> {
-        let count = self.number(if self.is_sharded() { "cluster-databases" } else { "databases" });
-        let checked =
-            self.text("user-database").parse::<PerUser>().unwrap_or_default().check_databases(count);
-        checked.map_err(|reason| ConfigError::Conflict { name: "user-database", reason })
-    }
-
-    pub(crate) fn acl(&self) -> AclSettings {
-        let path = |name| {
-            Some(self.text(name))
-                .filter(|path| !path.is_empty())
-                .map(|path| Path::new(self.text("dir")).join(path))
-        };
-        AclSettings {
-            file: path("aclfile"),
-            options: Options {
-                all_channels: self.text("acl-pubsub-default") == "allchannels",
-                idempotent: false,
-                dialect: if self.text("compatibility-version") == "7.0" {
-                    Dialect::Redis70
-                } else {
-                    Dialect::Redis72
-                },
-            },
-            log_max_len: self.number("acllog-max-len"),
-            max_connections: self.text("user-max-connections").parse().unwrap_or_default(),
-            max_rate: self.text("user-max-commands-per-second").parse().unwrap_or_default(),
-            audit_logfile: path("audit-logfile"),
-        }
-    }
-}
-
 /// Reads an ACL file. The error names the file and the line.
 pub fn read_acl_file(path: &Path, options: Options) -> Result<Users, String> {
     let (mut text, name) = (Vec::new(), path.display());
@@ -134,7 +84,7 @@ pub struct Declared {
 impl Declared {
     pub(crate) fn read(lines: &[Line], settings: &AclSettings, errors: &mut Vec<ConfigError>) -> Self {
         let mut declared = Self { users: users(lines, settings, errors), ..Self::default() };
-        for Line { words, place, .. } in named(lines, "rename-command") {
+        for Line { words, place, .. } in named(lines, option!("rename-command")) {
             let invalid = |reason: &str| ConfigError::Conflict {
                 name: "rename-command",
                 reason: format!("{place}: {reason}"),
@@ -153,14 +103,14 @@ impl Declared {
     }
 }
 
-fn named<'a>(lines: &'a [Line], name: &'a str) -> impl Iterator<Item = &'a Line> {
+fn named<'a>(lines: &'a [Line], option: &'a OptionSpec) -> impl Iterator<Item = &'a Line> {
     lines.iter().filter(move |line| {
-        line.name.eq_ignore_ascii_case(name) && line.words.iter().any(|word| !word.is_empty())
+        line.name.eq_ignore_ascii_case(option.name) && line.words.iter().any(|word| !word.is_empty())
     })
 }
 
 fn users(lines: &[Line], settings: &AclSettings, errors: &mut Vec<ConfigError>) -> Users {
-    let lines: Vec<_> = named(lines, "user").collect();
+    let lines: Vec<_> = named(lines, option!("user")).collect();
     if let Some(path) = &settings.file {
         let users = match lines.first() {
             Some(line) => Err(format!("{} declares a user too; move it to the ACL file", line.place)),

@@ -1,6 +1,6 @@
 //! Lines that Redis or Valkey starts with, and that have no exact meaning here. Each is adapted or skipped with a warning.
 
-use crate::options;
+use crate::options::{self, OptionSpec};
 use crate::source::Line;
 
 /// How the options of the modules in Redis's and Valkey's images begin. Each release of a module adds some.
@@ -37,24 +37,21 @@ pub(crate) fn adapt(lines: &mut Vec<Line>) -> Vec<String> {
 
 /// What applies in place of a value that only a peer has.
 fn nearest_value(name: &str, value: &str) -> Option<String> {
-    match name {
-        "maxmemory-policy" => {
-            let keys = value.to_ascii_lowercase().strip_suffix("-lrm")?.to_owned();
-            Some(format!("{keys}-lru"))
-        }
-        "notify-keyspace-events" if value.contains(MISSING_EVENT_CLASSES) => {
-            Some(value.replace(MISSING_EVENT_CLASSES, ""))
-        }
-        "cluster-slot-stats-enabled" => {
-            let is_selection =
-                value.split(' ').all(|word| ["cpu", "net", "mem"].contains(&&*word.to_ascii_lowercase()));
-            is_selection.then(|| "yes".to_owned())
-        }
-        "search-timeout" => {
-            let is_supported = (1..=HOUR_MILLISECONDS).contains(&value.parse().ok()?);
-            (!is_supported).then(|| HOUR_MILLISECONDS.to_string())
-        }
-        _ => None,
+    let option = OptionSpec::find(name)?;
+    if option == option!("maxmemory-policy") {
+        let keys = value.to_ascii_lowercase().strip_suffix("-lrm")?.to_owned();
+        Some(format!("{keys}-lru"))
+    } else if option == option!("notify-keyspace-events") && value.contains(MISSING_EVENT_CLASSES) {
+        Some(value.replace(MISSING_EVENT_CLASSES, ""))
+    } else if option == option!("cluster-slot-stats-enabled") {
+        let is_selection =
+            value.split(' ').all(|word| ["cpu", "net", "mem"].contains(&&*word.to_ascii_lowercase()));
+        is_selection.then(|| "yes".to_owned())
+    } else if option == option!("search-timeout") {
+        let is_supported = (1..=HOUR_MILLISECONDS).contains(&value.parse().ok()?);
+        (!is_supported).then(|| HOUR_MILLISECONDS.to_string())
+    } else {
+        None
     }
 }
 

@@ -7,7 +7,6 @@ use std::fs;
 use nuthatch_cluster::topology::Profile;
 
 use crate::classes;
-use crate::settings::OutputLimit;
 
 /// The values of an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,7 +138,7 @@ impl Kind {
             Self::PerUser => value
                 .parse::<crate::PerUser>()
                 .map(|_| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ")),
-            Self::PerDatabase(kind) => crate::databases::normalize(value, *kind),
+            Self::PerDatabase(kind) => crate::options::databases::normalize(value, *kind),
             Self::Save => save_points(value),
             Self::Flags(words) => flags(value, words),
             Self::MemoryOrShare if !value.ends_with('%') => memory(value, 0),
@@ -299,6 +298,17 @@ fn save_points(value: &str) -> Result<String, String> {
     } else {
         Err("Invalid save parameters".to_owned())
     }
+}
+
+/// What a slow reader's connection may hold before it is closed (`client-output-buffer-limit`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct OutputLimit {
+    /// Closed at once beyond that many bytes; 0: never.
+    pub hard: u64,
+    /// Closed if it stays beyond that many bytes; 0: never.
+    pub soft: u64,
+    /// For how long it may stay, in seconds.
+    pub soft_seconds: u64,
 }
 
 /// The classes of `client-output-buffer-limit`, as Redis prints them.

@@ -4,26 +4,24 @@
 //! option (`values`, checked by the option's `kind`), and [`Settings`], typed, which is all that the rest of the node
 //! reads. [`Config`] holds the last two and publishes new settings when CONFIG SET changes something.
 
+// First, because the others use its macros.
+#[macro_use]
+mod options;
+
 mod acl;
 mod classes;
-mod databases;
 mod error;
 mod foreign;
 mod kind;
-mod listeners;
 mod memory;
-mod options;
-mod persistence;
 mod preset;
 pub mod reference;
 mod rewrite;
 mod secrets;
-mod service;
 mod settings;
 mod shared;
 mod source;
 mod text;
-mod tls;
 mod tuning;
 mod values;
 mod words;
@@ -38,22 +36,24 @@ use nuthatch_acl::{DEFAULT_USER, User, Users};
 use nuthatch_proto::glob::{Case, matches};
 use parking_lot::Mutex;
 
-pub use self::acl::{AclSettings, Declared, PerUser, read_acl_file};
-pub use self::databases::{DatabaseRules, MemoryRules};
-pub use self::error::ConfigError;
-pub use self::error::SetError;
-pub use self::kind::parse_memory;
-pub use self::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
-pub use self::memory::{CgroupUsage, DefragSettings, MemoryLimit, ProcessMemory, Reading, SystemMemory};
-use self::options::{Change, Effect, OptionId, Shown};
-pub use self::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
+pub use self::acl::{Declared, PerUser, read_acl_file};
+pub use self::error::{ConfigError, SetError};
+pub use self::kind::{OutputLimit, parse_memory};
+pub use self::memory::{CgroupUsage, MemoryLimit, Reading, SystemMemory};
+pub use self::options::OptionSpec;
+pub use self::options::acl::AclSettings;
+pub use self::options::cluster::ClusterSettings;
+pub use self::options::databases::{DatabaseRules, MemoryRules};
+pub use self::options::defrag::DefragSettings;
+pub use self::options::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
+pub use self::options::observation::{LatencySettings, SlowlogSettings};
+pub use self::options::own::{Compatibility, LogFormat, LogLevel, Permission, Settings, Supervised};
+pub use self::options::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
+pub use self::options::replication::{DisklessLoad, ReplicationSettings};
+pub use self::options::tls::{AuthClients, TlsSettings, UserField};
+pub use self::options::values::ValueSettings;
+use self::options::{Change, Effect, Shown};
 pub use self::rewrite::replace_private_file;
-pub use self::service::{LogFormat, ServiceSettings, Supervised};
-pub use self::settings::{
-    ClusterSettings, LatencySettings, LogLevel, OutputLimit, Permission, ReplicationSettings, Settings,
-    SizeLog, SlowlogSettings,
-};
-pub use self::tls::{AuthClients, TlsSettings, UserField};
 use self::values::Values;
 
 /// What a node was started as.
@@ -87,16 +87,14 @@ pub struct Config {
     /// The values at startup or at the last CONFIG REWRITE.
     configured: Mutex<Values>,
     /// What CONFIG REWRITE last wrote in place of the node's own values.
-    rewritten: Mutex<Vec<(OptionId, String)>>,
+    rewritten: Mutex<Vec<(&'static OptionSpec, String)>>,
     declared: Declared,
     program: Program,
     /// About the lines that were adapted or skipped.
     adaptations: Vec<String>,
     /// The secrets that came from their own files or the environment.
-    external: Vec<OptionId>,
+    external: Vec<&'static OptionSpec>,
     settings: ArcSwap<Settings>,
-    /// Published before the settings that they belong to.
-    memory_rules: ArcSwap<MemoryRules>,
 }
 
 impl Config {
@@ -137,16 +135,17 @@ impl Config {
         values.apply_proxy_only_defaults();
         values.make_paths_absolute();
         let external = secrets::resolve(&mut values, &lines, environment, errors);
-        let settings = values.settings().map_err(|first| {
+        let settings = Settings::new(&values).map_err(|first| {
             let mut seen = BTreeSet::new();
             errors.extend(
-                [first].into_iter().chain(values.conflicts()).filter(|error| seen.insert(error.to_string())),
+                [first]
+                    .into_iter()
+                    .chain(Settings::conflicts(&values))
+                    .filter(|error| seen.insert(error.to_string())),
             );
         });
-        let declared = Declared::read(&lines, &values.acl(), errors);
+        let declared = Declared::read(&lines, &Settings::unchecked(&values).acl, errors);
         let settings = ArcSwap::from_pointee(settings.ok()?);
-        let memory_rules =
-            ArcSwap::from_pointee(values.memory_rules().map_err(|error| errors.push(error)).ok()?);
         Some(Request::Run(Box::new(Self {
             file,
             configured: Mutex::new(values.clone()),
@@ -157,7 +156,6 @@ impl Config {
             adaptations,
             external,
             settings,
-            memory_rules,
         })))
     }
 
@@ -165,11 +163,6 @@ impl Config {
     #[inline]
     pub fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
-    }
-
-    /// The rules of the databases, at least as new as the last [`Self::settings`].
-    pub fn memory_rules(&self) -> Arc<MemoryRules> {
-        self.memory_rules.load_full()
     }
 
     /// The value of one option as CONFIG GET shows it; empty if there is no such option. Too slow for every command.
@@ -182,9 +175,10 @@ impl Config {
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(String, String)> {
         let values = self.values.lock();
         let mut found = BTreeMap::new();
-        for (&pattern, (id, name)) in patterns.iter().flat_map(|p| options::names().map(move |n| (p, n))) {
+        for (&pattern, (option, name)) in patterns.iter().flat_map(|p| options::names().map(move |n| (p, n)))
+        {
             let is_glob = pattern.iter().any(|byte| b"[*?".contains(byte));
-            let shown = match id.spec().shown {
+            let shown = match option.shown {
                 Shown::ByPattern if is_glob && matches(pattern, name.as_bytes(), Case::Insensitive) => {
                     name.to_owned()
                 }
@@ -194,9 +188,13 @@ impl Config {
                 Shown::ByPattern | Shown::ByName | Shown::Never => continue,
             };
             // Clients and exporters parse `maxmemory` as a number.
-            let value = || match name {
-                "maxmemory" => self.settings().maxmemory.to_string(),
-                _ => values.get(id).to_owned(),
+            let is_maxmemory = option == option!("maxmemory");
+            let value = || {
+                if is_maxmemory {
+                    self.settings().maxmemory.to_string()
+                } else {
+                    values.get(option).to_owned()
+                }
             };
             found.entry(name).or_insert_with(|| (shown, value()));
         }
@@ -212,88 +210,105 @@ impl Config {
         prepare: impl FnOnce(&Settings, &Settings) -> Result<(), SetError>,
     ) -> Result<(), SetError> {
         let mut values = self.values.lock();
-        let mut seen: Vec<OptionId> = Vec::new();
+        let mut seen = Vec::new();
         for (name, _) in pairs {
-            let known = options::find(name).filter(|id| id.spec().shown != Shown::Never);
-            let id = known.ok_or_else(|| SetError::Unknown { name: name.clone() })?;
+            let known = OptionSpec::find(name).filter(|option| option.shown != Shown::Never);
+            let option = known.ok_or_else(|| SetError::Unknown { name: name.clone() })?;
             let refuse = |reason: String| SetError::Refused { name: name.clone(), reason };
-            match id.spec().change {
+            match option.change {
                 Change::AtStart => return Err(refuse("can't set immutable config".to_owned())),
                 Change::Protected if !protected => {
                     return Err(refuse("can't set protected config".to_owned()));
                 }
                 Change::Protected | Change::Alone | Change::Restart | Change::Together | Change::Anytime => {}
             }
-            if seen.contains(&id) {
+            if seen.contains(&option) {
                 return Err(refuse("duplicate parameter".to_owned()));
             }
-            seen.push(id);
+            seen.push(option);
         }
         let mut changed = values.clone();
-        for (&id, (name, value)) in seen.iter().zip(pairs) {
+        for (&option, (name, value)) in seen.iter().zip(pairs) {
             let refused = |reason| SetError::Refused { name: name.clone(), reason };
-            changed.set(id, value).map_err(refused)?;
+            changed.set(option, value).map_err(refused)?;
         }
         let old = self.settings();
-        let stays = |id: &OptionId| match id.spec().change {
+        let stays = |option: &&OptionSpec| match option.change {
             Change::Alone => old.cluster.enabled,
             Change::Restart => true,
             Change::AtStart | Change::Protected | Change::Together | Change::Anytime => false,
         };
-        for id in seen.into_iter().filter(stays) {
-            if changed.get(id) != values.get(id) {
+        for option in seen.into_iter().filter(stays) {
+            if changed.get(option) != values.get(option) {
                 let reason = UNCHANGEABLE.to_owned();
-                return Err(SetError::Refused { name: id.spec().name.to_owned(), reason });
+                return Err(SetError::Refused { name: option.name.to_owned(), reason });
             }
         }
         changed.make_paths_absolute();
-        let (mut settings, memory_rules) = changed
-            .settings()
-            .and_then(|settings| Ok((settings, changed.memory_rules()?)))
+        let mut settings = Settings::new(&changed)
             .map_err(|error| SetError::Refused { name: pairs[0].0.clone(), reason: error.to_string() })?;
         // The threads are running, whatever number would fit a new limit.
         settings.io_threads = old.io_threads;
         prepare(&old, &settings)?;
-        self.memory_rules.store(Arc::new(memory_rules));
         *values = changed;
         self.settings.store(Arc::new(settings));
         Ok(())
     }
 
+    /// Refuses a client's change that takes the reservations further beyond `memory-limit`.
+    ///
+    /// [`Self::set`] reports all other errors. It omits this check, because it also applies what a cluster has stored.
+    pub fn check_reservations(&self, pairs: &[(String, String)]) -> Result<(), SetError> {
+        let mut changed = self.values.lock().clone();
+        for (name, value) in pairs {
+            if OptionSpec::find(name).is_none_or(|option| changed.set(option, value).is_err()) {
+                return Ok(());
+            }
+        }
+        let mut settings = Settings::unchecked(&changed);
+        if settings.resolve_memory().is_ok()
+            && let Some(reason) = settings.reservation_warning()
+            && settings.excess_reserved() > self.settings().excess_reserved()
+            && let Some((name, _)) = pairs.first()
+        {
+            return Err(SetError::Refused { name: name.clone(), reason });
+        }
+        Ok(())
+    }
+
     /// The name of an option that the nodes of a cluster have in common; nothing of any other.
     pub fn common_name(name: &str) -> Option<&'static str> {
-        options::find(name).map(OptionId::spec).filter(|spec| spec.change == Change::Together).map(|s| s.name)
+        OptionSpec::find(name).filter(|spec| spec.change == Change::Together).map(|s| s.name)
     }
 
     /// Every such option, with the value that the file or a flag gives it.
     pub fn common_options(&self) -> Vec<(&'static str, Option<String>)> {
         let (values, rewritten) = (self.values.lock(), self.rewritten.lock());
-        let is_given = |id| values.is_given(id) || values.preset_value(id).is_some();
-        let given = |id: OptionId| match rewritten.iter().find(|(other, _)| *other == id) {
+        let is_given = |option| values.is_given(option) || values.preset_value(option).is_some();
+        let given = |option: &'static OptionSpec| match rewritten.iter().find(|(other, _)| *other == option) {
             // A rewrite adds no line for a default.
-            Some((_, value)) => (is_given(id) || value != id.spec().default).then(|| value.clone()),
-            None => is_given(id).then(|| values.get(id).to_owned()),
+            Some((_, value)) => (is_given(option) || value != option.default).then(|| value.clone()),
+            None => is_given(option).then(|| values.get(option).to_owned()),
         };
         options::all()
-            .filter(|id| id.spec().change == Change::Together)
-            .map(|id| (id.spec().name, given(id)))
+            .filter(|option| option.change == Change::Together)
+            .map(|option| (option.name, given(option)))
             .collect()
     }
 
     /// The form in which a value of such an option is kept.
     pub fn common_value(name: &str, value: &str) -> Result<String, SetError> {
-        let id = options::find(name).ok_or_else(|| SetError::Unknown { name: name.to_owned() })?;
+        let option = OptionSpec::find(name).ok_or_else(|| SetError::Unknown { name: name.to_owned() })?;
         let refused = |reason| SetError::Refused { name: name.to_owned(), reason };
-        id.spec().kind.normalize(value, id.spec().default).map_err(refused)
+        option.kind.normalize(value, option.default).map_err(refused)
     }
 
     /// Notes what a command has made of an option that CONFIG SET may not change, for CONFIG GET and REWRITE.
-    pub fn note(&self, name: &str, value: &str) {
+    pub fn note(&self, option: &OptionSpec, value: &str) {
         let mut values = self.values.lock();
         let mut changed = values.clone();
-        let Some(id) = options::find(name) else { return };
-        if changed.set(id, value).is_ok()
-            && let Ok(mut settings) = changed.settings()
+        if changed.set(option, value).is_ok()
+            && let Ok(mut settings) = Settings::new(&changed)
         {
             settings.io_threads = self.settings().io_threads;
             *values = changed;
@@ -315,24 +330,26 @@ impl Config {
 
     fn write(&self, users: Option<&Users>, agreed: &[(&str, String)]) -> Result<(), SetError> {
         let Some(file) = &self.file else { return Err(SetError::NoFile) };
-        let agreed: Vec<_> =
-            agreed.iter().filter_map(|(name, value)| Some((options::find(name)?, value.clone()))).collect();
+        let agreed: Vec<_> = agreed
+            .iter()
+            .filter_map(|(name, value)| Some((OptionSpec::find(name)?, value.clone())))
+            .collect();
         let own = self.values.lock();
         let mut values = own.clone();
-        for (id, value) in &agreed {
+        for (option, value) in &agreed {
             values
-                .set(*id, value)
-                .map_err(|reason| SetError::Refused { name: id.spec().name.to_owned(), reason })?;
+                .set(option, value)
+                .map_err(|reason| SetError::Refused { name: option.name.to_owned(), reason })?;
         }
         rewrite::rewrite(file, &values, &self.external, users)
             .map_err(|source| SetError::Rewrite { source })?;
         *self.rewritten.lock() = agreed;
         let mut configured = self.configured.lock();
         // A rewrite adds no line for a default.
-        for id in
-            options::all().filter(|&id| !configured.is_given(id) && own.get(id) == own.default_value(id))
+        for option in options::all()
+            .filter(|&option| !configured.is_given(option) && own.get(option) == own.default_value(option))
         {
-            values.reset(id);
+            values.reset(option);
         }
         *configured = values;
         Ok(())
@@ -346,7 +363,7 @@ impl Config {
 
     /// Whether the node starts in cluster mode with the sharded layout. Its cluster may have agreed on another.
     pub fn is_sharded(&self) -> bool {
-        self.values.lock().is_sharded()
+        self.settings().cluster.is_sharded()
     }
 
     /// The file it was read from.
@@ -357,18 +374,14 @@ impl Config {
     /// The options that were given, differ from their default, and do nothing here.
     pub fn without_effect(&self) -> Vec<&'static str> {
         let values = self.values.lock();
-        let given = |id: &OptionId| values.get(*id) != id.spec().default;
-        options::all()
-            .filter(given)
-            .map(OptionId::spec)
-            .filter(|s| s.effect == Effect::Kept)
-            .map(|s| s.name)
-            .collect()
+        let is_ignored =
+            |option: &&OptionSpec| option.effect == Effect::Kept && values.get(option) != option.default;
+        options::all().filter(is_ignored).map(|option| option.name).collect()
     }
 
     /// The main name of the option with that name or alias.
     pub fn canonical_name(name: &str) -> Option<&'static str> {
-        options::find(name).map(|id| id.spec().name)
+        OptionSpec::find(name).map(|option| option.name)
     }
 
     /// What happens instead, for an option without effect that does more than tune Redis.

@@ -1,13 +1,10 @@
-//! The options that concern memory: `memory-limit`, `maxmemory` as a part of what the process may have, and defragmentation.
+//! `memory-limit`, and the memory that the machine and the cgroup have for the process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
-use crate::error::ConfigError;
-use crate::options;
-use crate::values::Values;
+use crate::options::FromValue;
 
 /// `memory-limit auto` leaves this part of the cgroup's limit to the kernel, for files being written and for bursts in sockets.
 const KERNEL_SHARE: u64 = 32;
@@ -38,32 +35,14 @@ impl MemoryLimit {
     }
 }
 
-/// The options that bound the process, and those whose default adapts to a limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProcessMemory {
-    /// `memory-limit`.
-    pub limit: MemoryLimit,
-    /// `repl-backlog-size` is not set.
-    pub has_default_backlog: bool,
-    /// `activedefrag`, if it is set.
-    pub defrag: Option<bool>,
-}
-
-/// When and how fast memory is defragmented.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DefragSettings {
-    /// `activedefrag`.
-    pub enabled: bool,
-    /// `active-defrag-ignore-bytes`.
-    pub ignore_bytes: u64,
-    /// `active-defrag-threshold-lower` and `-upper`, in percent of used memory.
-    pub thresholds: [u64; 2],
-    /// `active-defrag-cycle-min` and `-max`, in percent of a core.
-    pub cpu: [u32; 2],
-    /// `active-defrag-cycle-us`.
-    pub slice: Duration,
-    /// `active-defrag-max-scan-fields`.
-    pub effort: usize,
+impl FromValue for MemoryLimit {
+    fn from_value(text: &str) -> Self {
+        match text {
+            "auto" => Self::Auto,
+            "0" => Self::None,
+            _ => Self::Bytes(u64::from_value(text)),
+        }
+    }
 }
 
 /// The memory that the system has for this process, in bytes. What cannot be read is none.
@@ -207,45 +186,6 @@ fn cgroup_limit_files(memberships: &str) -> Vec<PathBuf> {
         }
     }
     files
-}
-
-impl Values {
-    /// `maxmemory` in bytes.
-    pub(crate) fn maxmemory(&self) -> Result<u64, ConfigError> {
-        let Some(percent) = self.text("maxmemory").strip_suffix('%') else {
-            return Ok(self.number("maxmemory"));
-        };
-        let limit = SystemMemory::read().limit().ok_or_else(|| ConfigError::Conflict {
-            name: "maxmemory",
-            reason: "the size of this machine's memory cannot be read; give the limit in bytes".to_owned(),
-        })?;
-        Ok(limit.saturating_mul(percent.parse().unwrap_or(0)) / 100)
-    }
-
-    pub(crate) fn process_memory(&self) -> ProcessMemory {
-        let is_given = |name| options::find(name).is_some_and(|id| self.is_given(id));
-        ProcessMemory {
-            limit: match self.text("memory-limit") {
-                "auto" => MemoryLimit::Auto,
-                "0" => MemoryLimit::None,
-                _ => MemoryLimit::Bytes(self.number("memory-limit")),
-            },
-            has_default_backlog: !is_given("repl-backlog-size"),
-            defrag: is_given("activedefrag").then(|| self.yes("activedefrag")),
-        }
-    }
-
-    pub(crate) fn defrag(&self) -> DefragSettings {
-        DefragSettings {
-            enabled: self.yes("activedefrag"),
-            ignore_bytes: self.number("active-defrag-ignore-bytes"),
-            thresholds: ["active-defrag-threshold-lower", "active-defrag-threshold-upper"]
-                .map(|name| self.number(name)),
-            cpu: ["active-defrag-cycle-min", "active-defrag-cycle-max"].map(|name| self.number(name)),
-            slice: Duration::from_micros(self.number::<u64>("active-defrag-cycle-us").clamp(100, 100_000)),
-            effort: self.number("active-defrag-max-scan-fields"),
-        }
-    }
 }
 
 #[cfg(test)]

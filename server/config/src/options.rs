@@ -1,28 +1,32 @@
 //! Every option: its name, what values it takes, its default, whether CONFIG SET may change it, and what it is for.
 //!
-//! This table feeds the parsing of files and flags, CONFIG GET, SET and REWRITE, and the documentation. Options of
-//! Redis that have no meaning here yet are in [`redis`]: they are taken, kept and shown, because tools set and read
-//! them, and the node says once that they do nothing.
+//! This table feeds the parsing of files and flags, CONFIG GET, SET and REWRITE, and the documentation. The row of an option
+//! that does something also declares its field in [`Settings`]. Options of Redis that have no meaning here yet are in
+//! [`redis`]: they are taken, kept and shown, because tools set and read them, and the node says once that they do nothing.
 
-mod acl;
+#[macro_use]
+mod declare;
+
+pub(crate) mod acl;
+pub(crate) mod cluster;
 pub(crate) mod consequences;
-mod databases;
-mod defrag;
-mod http;
-mod listeners;
-mod observation;
-mod own;
+pub(crate) mod databases;
+pub(crate) mod defrag;
+pub(crate) mod listeners;
+pub(crate) mod observation;
+pub(crate) mod own;
 mod peers;
-mod persistence;
+pub(crate) mod persistence;
 mod redis;
-mod replication;
-mod service;
-mod tls;
-mod values;
+pub(crate) mod replication;
+pub(crate) mod tls;
+pub(crate) mod values;
 
 use std::sync::LazyLock;
 
+pub(crate) use self::declare::FromValue;
 use crate::kind::Kind;
+use crate::{ConfigError, Settings};
 
 /// When an option may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,40 +65,61 @@ pub(crate) enum Shown {
     Never,
 }
 
-/// One option.
+/// One option. Code names one with [`option!`](crate::option).
 #[derive(Debug)]
-pub(crate) struct OptionSpec {
+pub struct OptionSpec {
     /// Its name.
     pub name: &'static str,
     /// Another name for it, from Valkey or earlier versions of Redis.
-    pub alias: Option<&'static str>,
-    /// Its values.
-    pub kind: Kind,
-    /// Its value unless another is given.
-    pub default: &'static str,
-    /// When it may change.
-    pub change: Change,
-    /// What it does here.
-    pub effect: Effect,
-    /// When it is shown.
-    pub shown: Shown,
-    /// What it is for.
-    pub doc: &'static str,
+    pub(crate) alias: Option<&'static str>,
+    pub(crate) kind: Kind,
+    pub(crate) default: &'static str,
+    /// Its default with `preset cache`.
+    pub(crate) cache_default: Option<&'static str>,
+    pub(crate) change: Change,
+    pub(crate) effect: Effect,
+    pub(crate) shown: Shown,
+    /// A relative path starts at `dir`.
+    pub(crate) is_in_dir: bool,
+    /// It describes one member of a cluster, although neither its kind nor its name shows that.
+    pub(crate) is_of_one_member: bool,
+    /// Setting it to its default differs from not setting it, so CONFIG REWRITE keeps it.
+    pub(crate) matters_if_given: bool,
+    /// The help text.
+    pub(crate) doc: &'static str,
+}
+
+impl PartialEq for OptionSpec {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
 }
 
 const PORT: Kind = Kind::Integer(0, 65535);
 const INT: Kind = Kind::Integer(0, i32::MAX as u64);
+const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 
 /// An option that does what its documentation says.
-const fn works(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionSpec {
-    let (change, effect, shown) = (Change::Anytime, Effect::Works, Shown::ByPattern);
-    OptionSpec { name, alias: None, kind, default, change, effect, shown, doc }
+const fn works(name: &'static str, kind: Kind, default: &'static str) -> OptionSpec {
+    OptionSpec {
+        name,
+        alias: None,
+        kind,
+        default,
+        cache_default: None,
+        change: Change::Anytime,
+        effect: Effect::Works,
+        shown: Shown::ByPattern,
+        is_in_dir: false,
+        is_of_one_member: false,
+        matters_if_given: false,
+        doc: "",
+    }
 }
 
 /// An option that is known from Redis.
 const fn kept(name: &'static str, kind: Kind, default: &'static str) -> OptionSpec {
-    let spec = works(name, kind, default, "Accepted for compatibility with Redis; has no effect.");
-    OptionSpec { effect: Effect::Kept, ..spec }
+    OptionSpec { effect: Effect::Kept, ..works(name, kind, default) }
 }
 
 impl OptionSpec {
@@ -137,61 +162,92 @@ impl OptionSpec {
     const fn only_in_files(self) -> Self {
         Self { shown: Shown::Never, ..self }
     }
-}
 
-/// All rows, file after file.
-static ROWS: LazyLock<Vec<&'static OptionSpec>> = LazyLock::new(|| {
-    let own =
-        own::OPTIONS.iter().chain(&values::OPTIONS).chain(&observation::OPTIONS).chain(&replication::OPTIONS);
-    let own = own
-        .chain(databases::OPTIONS)
-        .chain(defrag::OPTIONS)
-        .chain(persistence::OPTIONS)
-        .chain(tls::OPTIONS)
-        .chain(acl::OPTIONS)
-        .chain(service::OPTIONS)
-        .chain(http::OPTIONS)
-        .chain(listeners::OPTIONS);
-    own.chain(redis::OPTIONS).chain(peers::OPTIONS).collect()
-});
-
-/// The place of an option in the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct OptionId(usize);
-
-impl OptionId {
-    /// Its row.
-    pub(crate) fn spec(self) -> &'static OptionSpec {
-        ROWS[self.0]
+    const fn for_cache(self, default: &'static str) -> Self {
+        Self { cache_default: Some(default), ..self }
     }
 
-    /// Its row's number.
-    pub(crate) fn index(self) -> usize {
-        self.0
+    const fn in_dir(self) -> Self {
+        Self { is_in_dir: true, ..self }
+    }
+
+    const fn of_one_member(self) -> Self {
+        Self { is_of_one_member: true, ..self }
+    }
+
+    const fn matters_if_given(self) -> Self {
+        Self { matters_if_given: true, ..self }
+    }
+
+    /// With the lines of a doc comment, each of which begins with a space.
+    const fn described(self, doc: &'static str) -> Self {
+        Self { doc: doc.trim_ascii_start(), ..self }
+    }
+
+    /// The option of that name or alias, in any case.
+    pub const fn find(name: &str) -> Option<&'static Self> {
+        TABLE.find(name)
+    }
+
+    /// Refuses the option's value.
+    pub(crate) fn conflict<T>(&self, reason: impl Into<String>) -> Result<T, ConfigError> {
+        Err(ConfigError::Conflict { name: self.name, reason: reason.into() })
     }
 }
 
-/// How many options there are.
-pub(crate) fn count() -> usize {
-    ROWS.len()
+/// A part of the table, which is a tree like the settings.
+pub(crate) enum Row {
+    Options(&'static [OptionSpec]),
+    Group(&'static [Self]),
 }
 
-/// All options.
-pub(crate) fn all() -> impl Iterator<Item = OptionId> {
-    (0..count()).map(OptionId)
+static TABLE: Row =
+    Row::Group(&[Row::Group(Settings::ROWS), Row::Options(redis::OPTIONS), Row::Options(peers::OPTIONS)]);
+
+impl Row {
+    // Without iterators, because `option!` runs it in the compiler.
+    const fn find(&self, name: &str) -> Option<&'static OptionSpec> {
+        match *self {
+            Self::Options(mut options) => {
+                while let [option, rest @ ..] = options {
+                    let is_alias = matches!(option.alias, Some(alias) if alias.eq_ignore_ascii_case(name));
+                    if is_alias || option.name.eq_ignore_ascii_case(name) {
+                        return Some(option);
+                    }
+                    options = rest;
+                }
+            }
+            Self::Group(mut rows) => {
+                while let [row, rest @ ..] = rows {
+                    if let Some(option) = row.find(name) {
+                        return Some(option);
+                    }
+                    rows = rest;
+                }
+            }
+        }
+        None
+    }
+
+    fn options(&self) -> Vec<&'static OptionSpec> {
+        match *self {
+            Self::Options(options) => options.iter().collect(),
+            Self::Group(rows) => rows.iter().flat_map(Self::options).collect(),
+        }
+    }
+}
+
+/// All options, in the order of their rows.
+pub(crate) fn all() -> impl Iterator<Item = &'static OptionSpec> {
+    static ALL: LazyLock<Vec<&OptionSpec>> = LazyLock::new(|| TABLE.options());
+    ALL.iter().copied()
 }
 
 /// All names of options, aliases among them.
-pub(crate) fn names() -> impl Iterator<Item = (OptionId, &'static str)> {
-    all().flat_map(|id| {
-        [Some(id.spec().name), id.spec().alias].into_iter().flatten().map(move |name| (id, name))
+pub(crate) fn names() -> impl Iterator<Item = (&'static OptionSpec, &'static str)> {
+    all().flat_map(|option| {
+        [Some(option.name), option.alias].into_iter().flatten().map(move |name| (option, name))
     })
-}
-
-/// The option of that name or alias, in any case.
-pub(crate) fn find(name: &str) -> Option<OptionId> {
-    let is = |candidate: &str| candidate.eq_ignore_ascii_case(name);
-    all().find(|id| is(id.spec().name) || id.spec().alias.is_some_and(is))
 }
 
 /// What to do about a name that is no option.
@@ -225,18 +281,23 @@ mod tests {
     #[test]
     fn names_are_unique_and_defaults_valid() {
         let mut names = HashSet::new();
-        for spec in all().map(OptionId::spec) {
+        for spec in all() {
             assert!(names.insert(spec.name), "{}", spec.name);
             assert!(spec.alias.is_none_or(|alias| names.insert(alias)), "{}", spec.name);
             let normalized = spec.kind.normalize(spec.default, spec.default);
             assert_eq!(normalized.as_deref(), Ok(spec.default), "{}", spec.name);
-            assert!(!spec.doc.is_empty() && !spec.doc.ends_with(' '), "{}", spec.name);
+            assert!(
+                spec.doc.is_empty() == (spec.effect == Effect::Kept) && !spec.doc.ends_with(' '),
+                "{}",
+                spec.name
+            );
         }
     }
 
     #[test]
     fn options_are_found_by_any_of_their_names() {
-        assert_eq!(find("PORT").map(|id| id.spec().name), Some("port"));
+        let find = OptionSpec::find;
+        assert_eq!(find("PORT").map(|option| option.name), Some("port"));
         assert_eq!(find("slaveof"), find("replicaof"));
         assert!(find("slaveof").is_some());
         assert_eq!(find("nonsense"), None);

@@ -1,28 +1,21 @@
 //! `preset`, which replaces the defaults of several options.
 
-use crate::options::OptionId;
+use crate::options::OptionSpec;
 use crate::values::Values;
-
-const CACHE: [(&str, &str); 3] = [
-    ("maxmemory-policy", "allkeys-adaptive"),
-    ("cluster-restart-empty", "yes"),
-    ("cluster-migration-evicts", "yes"),
-];
 
 impl Values {
     /// The value that the preset gives an option, if any.
-    pub(crate) fn preset_value(&self, id: OptionId) -> Option<&'static str> {
-        let &(_, value) = CACHE.iter().find(|(name, _)| *name == id.spec().name)?;
-        (self.text("preset") == "cache").then_some(value)
+    pub(crate) fn preset_value(&self, option: &OptionSpec) -> Option<&'static str> {
+        option.cache_default.filter(|_| self.get(option!("preset")) == "cache")
     }
 
     /// The value of an option that is not given.
-    pub(crate) fn default_value(&self, id: OptionId) -> &'static str {
+    pub(crate) fn default_value(&self, option: &OptionSpec) -> &'static str {
         // Only compact hashes are compressed.
-        if id.spec().name == "hash-max-listpack-value" && self.yes("value-compression") {
+        if option == option!("hash-max-listpack-value") && self.get(option!("value-compression")) == "yes" {
             return "1024";
         }
-        self.preset_value(id).unwrap_or(id.spec().default)
+        self.preset_value(option).unwrap_or(option.default)
     }
 }
 
@@ -38,7 +31,8 @@ mod tests {
         let path = directory.path().join("nuthatch.conf");
         fs::write(&path, "cluster-migration-evicts no\npreset cache\n").unwrap();
         let load = || Config::check(crate::Program::Server, &[path.display().to_string()]).0.unwrap();
-        let values = |config: &Config| super::CACHE.map(|(name, _)| config.value(name));
+        let names = ["maxmemory-policy", "cluster-restart-empty", "cluster-migration-evicts"];
+        let values = |config: &Config| names.map(|name| config.value(name));
         let config = load();
         assert_eq!(values(&config), ["allkeys-adaptive", "yes", "no"]);
         assert!(config.common_options().contains(&("cluster-restart-empty", Some("yes".to_owned()))));

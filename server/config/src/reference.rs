@@ -4,7 +4,7 @@
 //! `NUTHATCH_UPDATE_DOCS=1`.
 
 use crate::kind::Kind;
-use crate::options::{self, Change, Effect, OptionId, OptionSpec, consequences};
+use crate::options::{self, Change, Effect, OptionSpec, consequences};
 
 fn works(spec: &OptionSpec) -> bool {
     spec.effect == Effect::Works
@@ -13,7 +13,7 @@ fn works(spec: &OptionSpec) -> bool {
 /// The options that do something, for `--help`.
 #[must_use]
 pub fn help() -> String {
-    let lines = options::all().map(OptionId::spec).filter(|spec| works(spec)).map(|spec| {
+    let lines = options::all().filter(|spec| works(spec)).map(|spec| {
         let default = if spec.default.is_empty() { "\"\"" } else { spec.default };
         format!("  --{} (default: {default})\n        {}\n", spec.name, spec.doc)
     });
@@ -66,11 +66,11 @@ pub fn markdown() -> String {
          `--option value` on the command line. `CONFIG SET` cannot change options marked \"at \
          start\".\n\n| Option | Values | Default | Changes | Description |\n|---|---|---|---|---|\n",
     );
-    for spec in options::all().map(OptionId::spec).filter(|spec| works(spec)) {
+    for spec in options::all().filter(|spec| works(spec)) {
         let default = if spec.default.is_empty() { String::new() } else { format!("`{}`", spec.default) };
         let change = match spec.change {
             // The default user carries `requirepass` to all members.
-            Change::Anytime if spec.is_shared() || spec.name == "requirepass" => "any time",
+            Change::Anytime if spec.is_shared() || spec == option!("requirepass") => "any time",
             Change::Anytime => "any time, per machine",
             Change::Protected => "any time, protected",
             Change::Together => "any time, for the whole cluster",
@@ -89,9 +89,7 @@ pub fn markdown() -> String {
         text.push_str(&format!("| {} | {consequence}. |\n", in_quotes(names)));
     }
     text.push_str("\nThe others only tune or debug Redis: ");
-    let kept = options::all()
-        .map(OptionId::spec)
-        .filter(|spec| !works(spec) && consequences::of(spec.name).is_none());
+    let kept = options::all().filter(|spec| !works(spec) && consequences::of(spec.name).is_none());
     text.push_str(&in_quotes(&kept.map(|spec| spec.name).collect::<Vec<_>>()));
     text.push_str(".\n");
     text

@@ -6,19 +6,23 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::error::{ConfigError, Place};
-use crate::options::{self, OptionId};
+use crate::options::{FromValue, OptionSpec};
 use crate::source::Line;
 use crate::values::Values;
 
 /// Each option, its file option and its variable.
-const SECRETS: [(&str, &str, &str); 4] = [
-    ("requirepass", "requirepass-file", "NUTHATCH_REQUIREPASS"),
-    ("masterauth", "masterauth-file", "NUTHATCH_MASTERAUTH"),
-    ("cluster-secret", "cluster-secret-file", "NUTHATCH_CLUSTER_SECRET"),
-    ("cluster-secret-alternate", "cluster-secret-alternate-file", "NUTHATCH_CLUSTER_SECRET_ALTERNATE"),
+const SECRETS: [(&OptionSpec, &OptionSpec, &str); 4] = [
+    (option!("requirepass"), option!("requirepass-file"), "NUTHATCH_REQUIREPASS"),
+    (option!("masterauth"), option!("masterauth-file"), "NUTHATCH_MASTERAUTH"),
+    (option!("cluster-secret"), option!("cluster-secret-file"), "NUTHATCH_CLUSTER_SECRET"),
+    (
+        option!("cluster-secret-alternate"),
+        option!("cluster-secret-alternate-file"),
+        "NUTHATCH_CLUSTER_SECRET_ALTERNATE",
+    ),
 ];
 
 const FILE_BYTES_MAX: usize = 16 << 10;
@@ -29,27 +33,26 @@ pub(crate) fn resolve(
     lines: &[Line],
     environment: impl Fn(&str) -> Option<OsString>,
     errors: &mut Vec<ConfigError>,
-) -> Vec<OptionId> {
+) -> Vec<&'static OptionSpec> {
     let mut external = Vec::new();
-    for (name, file_name, variable) in SECRETS {
-        let Some((id, file_id)) = options::find(name).zip(options::find(file_name)) else { continue };
-        let is_inline = |line: &Line| options::find(&line.name) == Some(id);
-        let names_file = |line: &Line| line.name.eq_ignore_ascii_case(file_name) && line.words != [""];
+    for (option, file, variable) in SECRETS {
+        let is_inline = |line: &Line| OptionSpec::find(&line.name) == Some(option);
+        let names_file = |line: &Line| line.name.eq_ignore_ascii_case(file.name) && line.words != [""];
         let last = lines.iter().rfind(|line| is_inline(line) || names_file(line));
         let from_environment =
             environment(variable).filter(|_| last.is_none_or(|line| line.place != Place::Arguments));
         let (blamed, secret) = if let Some(value) = from_environment {
-            (name, parse(value.as_encoded_bytes()).map_err(|problem| format!("{variable} {problem}")))
-        } else if last.is_some_and(names_file) && !values.get(file_id).is_empty() {
-            (file_name, read(&Path::new(values.text("dir")).join(values.get(file_id))))
+            (option, parse(value.as_encoded_bytes()).map_err(|problem| format!("{variable} {problem}")))
+        } else if last.is_some_and(names_file) && !values.get(file).is_empty() {
+            (file, read(&values.parse(file, PathBuf::from_value)))
         } else {
             // CONFIG REWRITE may reorder lines, which must not bring an overridden file back.
-            values.reset(file_id);
+            values.reset(file);
             continue;
         };
-        external.push(id);
-        if let Err(reason) = secret.and_then(|secret| values.set(id, &secret)) {
-            errors.push(ConfigError::Conflict { name: blamed, reason });
+        external.push(option);
+        if let Err(reason) = secret.and_then(|secret| values.set(option, &secret)) {
+            errors.push(ConfigError::Conflict { name: blamed.name, reason });
         }
     }
     external

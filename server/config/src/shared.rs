@@ -2,16 +2,7 @@
 
 use crate::Config;
 use crate::kind::{Kind, named_output_limits};
-use crate::options::{self, Change, OptionSpec};
-
-/// Options that describe one member, although neither their kind nor their name shows it.
-const OF_ONE_MEMBER: [&str; 5] = [
-    "cluster-allow-replica-migration",
-    "cluster-max-version",
-    "cluster-replica-no-failover",
-    "replica-priority",
-    "witness",
-];
+use crate::options::{Change, OptionSpec};
 
 impl OptionSpec {
     /// Free text is never shared: it is a path, an address, a name or a secret.
@@ -20,39 +11,39 @@ impl OptionSpec {
         self.change == Change::Anytime
             && !matches!(self.kind, Addresses | Directory | FileName | Label | Text | Title | Words)
             && !self.name.split('-').any(|word| word == "tls" || word == "port")
-            && !OF_ONE_MEMBER.contains(&self.name)
+            && !self.is_of_one_member
     }
 }
 
 impl Config {
     /// The main name of an option that can be shared.
     pub fn shared_name(name: &str) -> Option<&'static str> {
-        Some(options::find(name)?.spec()).filter(|spec| spec.is_shared()).map(|spec| spec.name)
+        OptionSpec::find(name).filter(|spec| spec.is_shared()).map(|spec| spec.name)
     }
 
     /// Whether an option gives one member its address, place or role. Secrets and TLS options do not.
     pub fn describes_member(name: &str) -> bool {
-        options::find(name).map(|id| id.spec().name).is_some_and(|name| {
-            name.contains("-announce-")
-                || name == "availability-zone"
-                || (OF_ONE_MEMBER.contains(&name) && name != "cluster-max-version")
+        OptionSpec::find(name).is_some_and(|option| {
+            option.name.contains("-announce-")
+                || option == option!("availability-zone")
+                || (option.is_of_one_member && option != option!("cluster-max-version"))
         })
     }
 
     /// The value in effect, as CONFIG REWRITE would write it.
     pub(crate) fn own_value(&self, name: &str) -> Option<String> {
-        Some(self.values.lock().get(options::find(name)?).to_owned())
+        Some(self.values.lock().get(OptionSpec::find(name)?).to_owned())
     }
 
     /// The value that the file or a flag gives an option.
-    pub fn configured_value(&self, name: &str) -> Option<String> {
+    pub fn configured_value(&self, option: &OptionSpec) -> Option<String> {
         let values = self.configured.lock();
-        options::find(name).filter(|&id| values.is_given(id)).map(|id| values.get(id).to_owned())
+        values.is_given(option).then(|| values.get(option).to_owned())
     }
 
     /// What CONFIG SET makes of an option that has the value `current`. It may change only a part.
     pub fn value_after(name: &str, current: &str, value: &str) -> Option<String> {
-        options::find(name)?.spec().kind.normalize(value, current).ok()
+        OptionSpec::find(name)?.kind.normalize(value, current).ok()
     }
 
     /// Whether setting the option to `value` would change nothing.
@@ -63,7 +54,7 @@ impl Config {
 
     /// Whether CONFIG SET keeps the parts of the option that its value does not name.
     pub fn has_parts(name: &str) -> bool {
-        options::find(name).is_some_and(|id| matches!(id.spec().kind, Kind::OutputLimits))
+        OptionSpec::find(name).is_some_and(|option| matches!(option.kind, Kind::OutputLimits))
     }
 
     /// The value that has the effect of setting `earlier`, which may be empty, and then `later`. It names no further parts.

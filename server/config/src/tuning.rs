@@ -1,51 +1,70 @@
 //! What the options say to the engine: until when collections stay compact, how long strings grow, how uses count.
 //!
-//! A figure that the option lets be larger than the engine can count is taken as the largest it can. The engine goes by
-//! new figures from the next command on ([`nuthatch_engine::Engine::tune`]); it is told at the start and after every
-//! CONFIG SET.
+//! The engine goes by new figures from the next command on ([`nuthatch_engine::Engine::tune`]); it is told at the start and
+//! after every CONFIG SET.
 
 use nuthatch_engine::value::Limits;
-use nuthatch_engine::{Among, Counting, EncodingNames, Eviction, First, Tuning, Uses};
+use nuthatch_engine::{Among, Counting, EncodingNames, Eviction, First, ModuleTuning, Tuning, Uses};
 
-use crate::values::Values;
+use crate::Settings;
+use crate::options::databases::Amount;
+use crate::options::own::Compatibility;
 
-impl Values {
+impl Settings {
     /// The engine's figures.
-    pub(crate) fn tuning(&self) -> Tuning {
-        let policy = self.text("maxmemory-policy");
-        let uses = self.uses(policy);
+    pub(crate) fn engine_tuning(&self) -> Tuning {
+        let policy = &self.maxmemory_policy;
+        let has_limit = self.maxmemory_amount != Amount::Bytes(0);
         // A shared object has one stamp, so that policies that need each key's own do without sharing.
-        let stamps_matter = self.text("maxmemory") != "0" && (uses != Uses::Time || policy.ends_with("-lru"));
+        let stamps_matter = has_limit && (self.uses(policy) != Uses::Time || policy.ends_with("-lru"));
+        let values = &self.values;
         Tuning {
             limits: Limits {
-                hash_entries: self.count("hash-max-listpack-entries"),
-                hash_value: self.count("hash-max-listpack-value"),
-                list_size: self.number("list-max-listpack-size"),
-                set_integers: self.count("set-max-intset-entries"),
-                set_entries: self.count("set-max-listpack-entries"),
-                set_value: self.count("set-max-listpack-value"),
-                sorted_set_entries: self.count("zset-max-listpack-entries"),
-                sorted_set_value: self.count("zset-max-listpack-value"),
-                stream_node_entries: self.count("stream-node-max-entries"),
-                stream_node_bytes: self.count("stream-node-max-bytes"),
+                hash_entries: values.hash_entries,
+                hash_value: values.hash_value,
+                list_size: values.list_size,
+                set_integers: values.set_integers,
+                set_entries: values.set_entries,
+                set_value: values.set_value,
+                sorted_set_entries: values.sorted_set_entries,
+                sorted_set_value: values.sorted_set_value,
+                stream_node_entries: values.stream_node_entries,
+                stream_node_bytes: values.stream_node_bytes,
                 ..Limits::default()
             },
-            string_max: self.count("proto-max-bulk-len"),
-            hll_sparse_max: self.count("hll-sparse-max-bytes"),
-            shared_integers: !stamps_matter && self.text("compatibility-version") != "7.4",
-            encoding_names: match self.text("compatibility-version") {
-                "7.0" => EncodingNames::Redis70,
-                _ => EncodingNames::Redis72,
+            string_max: usize::try_from(self.max_bulk_len).unwrap_or(usize::MAX),
+            hll_sparse_max: values.hll_sparse_max,
+            shared_integers: !stamps_matter && self.compatibility != Compatibility::Redis74,
+            encoding_names: match self.compatibility {
+                Compatibility::Redis70 => EncodingNames::Redis70,
+                Compatibility::Redis72 | Compatibility::Redis74 => EncodingNames::Redis72,
             },
-            named_databases: self.count("databases"),
+            named_databases: self.databases,
         }
+    }
+
+    /// The engine's figures for JSON documents and Bloom filters.
+    pub fn modules(&self) -> ModuleTuning {
+        let values = &self.values;
+        ModuleTuning {
+            json_max_bytes: values.json_max_bytes,
+            bloom_max_bytes: values.bloom_max_bytes,
+            bloom_error_rate: values.bloom_error_rate,
+            bloom_capacity: values.bloom_capacity,
+            bloom_expansion: values.bloom_expansion,
+        }
+    }
+
+    /// For how many seconds, and for how many messages of a producer, a stream recognizes repeats.
+    pub fn idempotency_window(&self) -> (u32, u32) {
+        (self.values.idempotency_seconds, self.values.idempotency_messages)
     }
 
     pub(crate) fn uses(&self, policy: &str) -> Uses {
         match policy {
             "allkeys-lfu" | "volatile-lfu" => Uses::Count(Counting {
-                log_factor: self.number("lfu-log-factor"),
-                decay_minutes: self.number("lfu-decay-time"),
+                log_factor: self.lfu_log_factor,
+                decay_minutes: self.lfu_decay_minutes,
             }),
             "allkeys-s3fifo" => Uses::Queue,
             "allkeys-adaptive" => Uses::Density,
@@ -67,27 +86,26 @@ impl Values {
             "volatile-ttl" => (Among::Expiring, First::Soonest),
             _ => return None,
         };
-        Some(Eviction { among, first, samples: self.count("maxmemory-samples") })
-    }
-
-    /// A number of things or bytes: below zero there are none, and memory holds only so many.
-    fn count(&self, name: &'static str) -> usize {
-        usize::try_from(self.number::<i128>(name).max(0)).unwrap_or(usize::MAX)
+        Some(Eviction { among, first, samples: self.maxmemory_samples })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options;
+    use crate::OptionSpec;
+    use crate::values::Values;
 
     #[test]
     fn the_options_reach_their_figures() {
         let mut values = Values::default();
-        assert_eq!(values.tuning(), Tuning { shared_integers: false, ..Tuning::default() });
+        assert_eq!(
+            Settings::unchecked(&values).tuning,
+            Tuning { shared_integers: false, ..Tuning::default() }
+        );
         let mut set = |name: &str, value: &str| {
-            let id = options::find(name).expect("an option");
-            values.set(id, value).expect("a value");
+            let option = OptionSpec::find(name).expect("an option");
+            values.set(option, value).expect("a value");
         };
         for (name, value) in [
             ("hash-max-ziplist-entries", "3"),
@@ -104,7 +122,7 @@ mod tests {
         }
         let limits = Limits { hash_entries: 3, list_size: -1, sorted_set_value: 5, ..Limits::default() };
         let uses = Uses::Count(Counting { log_factor: 0, decay_minutes: 1 });
-        assert_eq!(values.uses("allkeys-lfu"), uses);
+        assert_eq!(Settings::unchecked(&values).uses("allkeys-lfu"), uses);
         let encoding_names = EncodingNames::Redis70;
         let named_databases = Tuning::default().named_databases;
         let expected = Tuning {
@@ -115,6 +133,6 @@ mod tests {
             encoding_names,
             named_databases,
         };
-        assert_eq!(values.tuning(), expected);
+        assert_eq!(Settings::unchecked(&values).tuning, expected);
     }
 }

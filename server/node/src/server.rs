@@ -19,7 +19,7 @@ use std::thread::{self, JoinHandle};
 
 use futures_util::FutureExt;
 use nuthatch_acl::DEFAULT_USER;
-use nuthatch_config::{Config, Program, Settings};
+use nuthatch_config::{Config, Program, Settings, option};
 use nuthatch_engine::{Engine, EngineOptions};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
@@ -123,7 +123,7 @@ impl Prepared {
     /// Takes the configured addresses and builds the parts.
     pub fn new(config: Config) -> Result<Self, StartError> {
         let settings = config.settings();
-        log::set_format(settings.service.log_format);
+        log::set_format(settings.log_format);
         if let Some(path) = &settings.logfile {
             let failed = |source| StartError::File { option: "logfile", path: path.clone(), source };
             log::start(settings.loglevel, Some(path)).map_err(failed)?;
@@ -140,9 +140,9 @@ impl Prepared {
         if settings.port == 0
             && let Some(listener) = listeners.plain.first()
         {
-            config.note("port", &listener.local_addr()?.port().to_string());
+            config.note(option!("port"), &listener.local_addr()?.port().to_string());
         }
-        for (option, port, is_tls) in settings.service.ports() {
+        for (option, port, is_tls) in settings.ports() {
             let sockets = if is_tls { &mut listeners.tls } else { &mut listeners.plain };
             sockets.extend(listen(&settings, option, port)?);
             tracing::info!(port, "Listening on {option}");
@@ -158,7 +158,7 @@ impl Prepared {
                 "maxclients has been reduced to fit the limit of open files; raise it with `ulimit -n` or \
          systemd's LimitNOFILE"
             );
-            config.note("maxclients", &clients.to_string());
+            config.note(option!("maxclients"), &clients.to_string());
         }
         let options = EngineOptions {
             databases: settings.databases,
@@ -168,9 +168,9 @@ impl Prepared {
 
         let engine = Arc::new(Engine::new(options));
         engine.tune(settings.tuning);
-        config.memory_rules().apply_to(&engine);
-        engine.set_idempotency_window(settings.service.idempotency_window);
-        engine.tune_modules(settings.service.modules);
+        settings.apply_memory_rules(&engine);
+        engine.set_idempotency_window(settings.idempotency_window());
+        engine.tune_modules(settings.modules());
         let (pubsub, effects) = (Arc::new(Pubsub::default()), Arc::new(Effects::default()));
         let users = Arc::new(Users::new(&config, start_audit_log(&settings)?));
         let control = if settings.cluster.enabled {
@@ -388,7 +388,7 @@ async fn serve(
         tasks.spawn(crate::ops::standby::run(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::replica_slots::run(Arc::clone(node), handle.clone()).boxed());
         tasks.spawn(crate::ops::cluster_options::watch(Arc::clone(node), handle.clone()).boxed());
-        if node.config.settings().service.memcached.is_enabled() {
+        if node.config.settings().memcached.is_enabled() {
             tasks.spawn(
                 crate::ops::cluster_options::watch_memcached_user(Arc::clone(node), handle.clone()).boxed(),
             );
@@ -420,7 +420,7 @@ async fn serve(
             obeying = Some(tasks.spawn(shutdown::on_signal(Arc::clone(node), wish)));
         }
     }
-    Supervisor::detect(node.config.settings().service.supervised).stopping();
+    Supervisor::detect(node.config.settings().supervised).stopping();
     if let Some(handle) = &node.cluster {
         tokio::select! {
             () = shutdown::leave(node, handle) => {}
@@ -445,19 +445,19 @@ fn announce(config: &Config) {
     for command in &config.declared().unknown_renames {
         tracing::warn!(%command, "Ignoring rename-command for an unknown command");
     }
-    if settings.service.memcached.is_enabled() && !settings.service.proxy.only && !settings.service.evicts {
+    if settings.memcached.is_enabled() && !settings.proxy.only && !settings.evicts {
         tracing::warn!(
             "Memcached clients expect a full cache to evict, but this node would refuse their writes; set \
              preset cache or maxmemory-policy, with a memory limit"
         );
     }
-    if let Some(problem) = config.memory_rules().reservation_warning() {
+    if let Some(problem) = settings.reservation_warning() {
         tracing::warn!(%problem, "The node cannot keep its reservations; lower them, or raise memory-limit");
     }
-    let user = config.value("memcached-user");
+    let user = &settings.memcached.user;
     if !user.is_empty()
         && !settings.cluster.enabled
-        && !config.declared().users.contains_key(&user)
+        && !config.declared().users.contains_key(user)
         && user != DEFAULT_USER
     {
         tracing::warn!(%user, "memcached-user names no configured user, so Memcached clients must log in");
@@ -465,5 +465,5 @@ fn announce(config: &Config) {
     crate::sys::failpoints::warn_if_set();
     crate::sys::reclaim::log_limit(config);
     let mode = if settings.cluster.enabled { "cluster" } else { "standalone" };
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), build = crate::sys::BUILD, redis_version = settings.service.redis_version, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), build = crate::sys::BUILD, redis_version = settings.redis_version, %mode, port = settings.port, io_threads = settings.io_threads, "Nuthatch is running");
 }

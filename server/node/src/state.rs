@@ -287,7 +287,7 @@ impl Node {
                 First::LeastRecent | First::LeastFrequent | First::Unpromising | First::LeastDense
             )
         };
-        let is_wanted = self.config.memory_rules().evictions().any(|eviction| has_history(eviction.first));
+        let is_wanted = self.config.settings().memory.evictions().any(|eviction| has_history(eviction.first));
         self.engine.set_history_time(is_wanted.then(|| self.time()));
     }
 

@@ -1,18 +1,43 @@
 //! The options for users, their limits and the audit log.
 
-use super::{Kind, OptionSpec, works};
+use std::path::PathBuf;
 
-/// The rows.
-#[rustfmt::skip]
-pub(super) static OPTIONS: &[OptionSpec] = &[
-    works("user", Kind::Words, "", "A user name and its ACL rules. Repeat the option for each user.").fixed().only_in_files(),
-    works("aclfile", Kind::Text, "", "The file of users that startup and ACL LOAD read and ACL SAVE writes, relative to `dir`. Excludes `user`.").fixed(),
-    works("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels", "Whether new users may use all channels or none."),
-    works("acllog-max-len", Kind::Integer(0, i64::MAX as u64), "128", "How many entries ACL LOG keeps."),
-    works("rename-command", Kind::Words, "", "A command and its new name; an empty name disables it. Repeat the option for each command.").fixed().only_in_files(),
-    works("user-max-connections", Kind::PerUser, "", "How many connections a user may have to each node. `*` stands for every other user except `default`. 0: no limit.").together(),
-    works("user-max-commands-per-second", Kind::PerUser, "", "How many commands a user may send to each node per second, with `*` and 0 as above.").together(),
-    works("user-cpu-weight", Kind::PerUser, "", "Each user's share of a busy IO thread, with `*` as above. The least and default weight is 1. Empty: connections take turns, whatever their user.").together(),
-    works("user-database", Kind::PerUser, "", "The database that a login selects for each user, with `*` as above.").together(),
-    works("audit-logfile", Kind::Text, "", "The log of failed logins, denials and administrative commands, relative to `dir`. Empty: none.").only_restart(),
-];
+use nuthatch_acl::Options;
+
+use super::{COUNT, Kind, works};
+use crate::acl::PerUser;
+
+settings! {
+    /// The options for access control.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct AclSettings {
+        /// A user name and its ACL rules. Repeat the option for each user.
+        _users: () = works("user", Kind::Words, "").fixed().only_in_files();
+        /// The file of users that startup and ACL LOAD read and ACL SAVE writes, relative to `dir`. Excludes `user`.
+        pub file: Option<PathBuf> = works("aclfile", Kind::Text, "").fixed().in_dir();
+        /// Whether new users may use all channels or none.
+        pub(crate) all_channels: bool =
+            works("acl-pubsub-default", Kind::Word(&["allchannels", "resetchannels"]), "resetchannels")
+            => |word| word == "allchannels";
+        /// How many entries ACL LOG keeps.
+        pub log_max_len: usize = works("acllog-max-len", COUNT, "128");
+        /// A command and its new name; an empty name disables it. Repeat the option for each command.
+        _renames: () = works("rename-command", Kind::Words, "").fixed().only_in_files();
+        /// How many connections a user may have to each node. `*` stands for every other user except `default`. 0: no
+        /// limit.
+        pub max_connections: PerUser = works("user-max-connections", Kind::PerUser, "").together();
+        /// How many commands a user may send to each node per second, with `*` and 0 as above.
+        pub max_rate: PerUser = works("user-max-commands-per-second", Kind::PerUser, "").together();
+        /// Each user's share of a busy IO thread, with `*` as above. The least and default weight is 1. Empty:
+        /// connections take turns, whatever their user.
+        pub cpu_weights: PerUser = works("user-cpu-weight", Kind::PerUser, "").together();
+        /// The database that a login selects for each user, with `*` as above.
+        pub databases: PerUser = works("user-database", Kind::PerUser, "").together();
+        /// The log of failed logins, denials and administrative commands, relative to `dir`. Empty: none.
+        pub audit_logfile: Option<PathBuf> = works("audit-logfile", Kind::Text, "").only_restart().in_dir();
+    }
+    derived {
+        /// How rules are interpreted.
+        pub options: Options;
+    }
+}

@@ -60,13 +60,13 @@ pub(crate) fn of(name: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Effect, find};
+    use super::super::{Effect, OptionSpec};
     use super::*;
 
     #[test]
     fn only_options_without_effect_are_listed() {
         for name in CONSEQUENCES.iter().flat_map(|(names, _)| *names) {
-            let spec = find(name).expect(name).spec();
+            let spec = OptionSpec::find(name).expect(name);
             assert_eq!((spec.name, spec.effect), (*name, Effect::Kept));
         }
     }

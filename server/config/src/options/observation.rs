@@ -1,82 +1,60 @@
-//! The options of what the node writes down about its own work: slow commands, latencies, events.
+//! The options of what the node writes down about its own work: slow commands, large ones, and latencies.
 //!
-//! Names, defaults and ranges are Redis's. They are read once per batch, so a change holds from the next batch on.
+//! They are read once per batch, so a change holds from the next batch on.
 
-use super::{Kind, OptionSpec, works};
+use std::time::Duration;
 
-const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
+use super::{COUNT, Kind, works};
+use crate::Settings;
 
-/// The rows.
-pub(super) static OPTIONS: [OptionSpec; 13] = [
-    works(
-        "tracking-table-max-keys",
-        COUNT,
-        "1000000",
-        "Keys remembered for CLIENT TRACKING. Beyond it, keys are invalidated early. 0: only the limit of 256 MiB applies.",
-    ),
-    works(
-        "lua-memory-limit",
-        Kind::Memory(1 << 20),
-        "1073741824",
-        "The largest Lua heap. A script that needs more fails. The heap does not count towards `maxmemory`.",
-    ),
-    works(
-        "busy-reply-threshold",
-        COUNT,
-        "5000",
-        "Milliseconds a script may run before other clients get BUSY. 0 means no limit.",
-    )
-    .alias("lua-time-limit"),
-    works(
-        "cluster-slot-stats-enabled",
-        Kind::Bool,
-        "no",
-        "Track CPU time and network traffic per slot for CLUSTER SLOT-STATS.",
-    ),
-    works(
-        "slowlog-log-slower-than",
-        Kind::Integer(-1, i64::MAX as u64),
-        "10000",
-        "Minimum duration, in microseconds, of commands that SLOWLOG records. 0: all; -1: none.",
-    )
-    .alias("commandlog-execution-slower-than"),
-    works("slowlog-max-len", COUNT, "128", "Maximum number of SLOWLOG entries.")
-        .alias("commandlog-slow-execution-max-len"),
-    works(
-        "commandlog-request-larger-than",
-        Kind::Integer(-1, i64::MAX as u64),
-        "1048576",
-        "Minimum size, in bytes, of the requests that COMMANDLOG records. -1: none.",
-    ),
-    works(
-        "commandlog-large-request-max-len",
-        Kind::Integer(-1, i64::MAX as u64),
-        "128",
-        "Maximum number of large requests in COMMANDLOG.",
-    ),
-    works(
-        "commandlog-reply-larger-than",
-        Kind::Integer(-1, i64::MAX as u64),
-        "1048576",
-        "Minimum size, in bytes, of the replies that COMMANDLOG records. -1: none.",
-    ),
-    works(
-        "commandlog-large-reply-max-len",
-        Kind::Integer(-1, i64::MAX as u64),
-        "128",
-        "Maximum number of large replies in COMMANDLOG.",
-    ),
-    works(
-        "latency-monitor-threshold",
-        COUNT,
-        "0",
-        "Minimum duration, in milliseconds, of events that LATENCY records. 0: disabled.",
-    ),
-    works("latency-tracking", Kind::Bool, "yes", "Keep a latency histogram for each command."),
-    works(
-        "latency-tracking-info-percentiles",
-        Kind::Percentiles,
-        "50 99 99.9",
-        "Latency percentiles that INFO reports.",
-    ),
-];
+const COUNT_OR_NONE: Kind = Kind::Integer(-1, i64::MAX as u64);
+
+settings! {
+    /// Which commands SLOWLOG and COMMANDLOG keep.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct SlowlogSettings {
+        /// Minimum duration, in microseconds, of commands that SLOWLOG records. 0: all; -1: none.
+        pub slower_than: Option<Duration> = works("slowlog-log-slower-than", COUNT_OR_NONE, "10000")
+            .alias("commandlog-execution-slower-than") => |text| text.parse().ok().map(Duration::from_micros);
+        /// Maximum number of SLOWLOG entries.
+        pub max_len: usize = works("slowlog-max-len", COUNT, "128").alias("commandlog-slow-execution-max-len");
+        /// Minimum size, in bytes, of the requests that COMMANDLOG records. -1: none.
+        pub request_min_bytes: usize = works("commandlog-request-larger-than", COUNT_OR_NONE, "1048576") => threshold;
+        /// Maximum number of large requests in COMMANDLOG.
+        pub requests_max_len: usize = works("commandlog-large-request-max-len", COUNT_OR_NONE, "128");
+        /// Minimum size, in bytes, of the replies that COMMANDLOG records. -1: none.
+        pub reply_min_bytes: usize = works("commandlog-reply-larger-than", COUNT_OR_NONE, "1048576") => threshold;
+        /// Maximum number of large replies in COMMANDLOG.
+        pub replies_max_len: usize = works("commandlog-large-reply-max-len", COUNT_OR_NONE, "128");
+    }
+}
+
+settings! {
+    /// What is kept of latencies.
+    #[derive(Debug, Clone, PartialEq)]
+    pub struct LatencySettings {
+        /// Minimum duration, in milliseconds, of events that LATENCY records. 0: disabled.
+        pub threshold: u64 = works("latency-monitor-threshold", COUNT, "0");
+        /// Keep a latency histogram for each command.
+        pub tracking: bool = works("latency-tracking", Kind::Bool, "yes");
+        /// Latency percentiles that INFO reports.
+        pub percentiles: Vec<f64> = works("latency-tracking-info-percentiles", Kind::Percentiles, "50 99 99.9");
+    }
+}
+
+/// Nothing reaches a threshold of -1.
+fn threshold(text: &str) -> usize {
+    text.parse().unwrap_or(usize::MAX)
+}
+
+impl Settings {
+    /// The lower of the thresholds of SLOWLOG and LATENCY, in nanoseconds.
+    pub(crate) fn lowest_threshold(&self) -> u64 {
+        let slow = self.slowlog.slower_than.and_then(|limit| u64::try_from(limit.as_nanos()).ok());
+        let event = match self.latency.threshold {
+            0 => u64::MAX,
+            milliseconds => milliseconds.saturating_mul(1_000_000),
+        };
+        slow.unwrap_or(u64::MAX).min(event)
+    }
+}

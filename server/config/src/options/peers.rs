@@ -10,7 +10,7 @@ const NUMBER: Kind = Kind::Integer(-1, i64::MAX as u64);
 const MEMORY: Kind = Kind::Memory(0);
 const TEXT: Kind = Kind::Text;
 
-pub(super) static OPTIONS: &[OptionSpec] = &[
+pub(super) const OPTIONS: &[OptionSpec] = &[
     // Redis 7.4 to 8.8. Valkey has some of them too.
     kept("aof-load-corrupt-tail-max-size", NUMBER, "0"),
     kept("aof-rewrite-cpulist", TEXT, ""),

@@ -9,13 +9,12 @@
 use super::{INT, Kind, OptionSpec, kept};
 
 const BOOL: Kind = Kind::Bool;
-pub(super) const COUNT: Kind = Kind::Integer(0, i64::MAX as u64);
 const MEMORY: Kind = Kind::Memory(0);
 const TEXT: Kind = Kind::Text;
 const WORDS: Kind = Kind::Words;
 
 /// The rows.
-pub(super) static OPTIONS: &[OptionSpec] = &[
+pub(super) const OPTIONS: &[OptionSpec] = &[
     kept("active-expire-effort", Kind::Integer(1, 10), "1"),
     kept("activerehashing", BOOL, "yes"),
     kept("aof-disable-auto-gc", BOOL, "no"),

@@ -5,7 +5,7 @@
 //! is set there, apart from the node's own options, and shown as it stands there.
 
 use nuthatch_acl::DEFAULT_USER;
-use nuthatch_config::{Config, SetError, Settings};
+use nuthatch_config::{Config, SetError, Settings, option};
 use nuthatch_proto::resp::ReplyWriter;
 
 use super::acl::edit;
@@ -99,7 +99,9 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
 
 fn changes_requirepass(settings: &Settings, pairs: &[(String, String)]) -> bool {
     let current = settings.requirepass.as_deref().unwrap_or_default();
-    pairs.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != current)
+    pairs
+        .iter()
+        .any(|(name, value)| name.eq_ignore_ascii_case(option!("requirepass").name) && value != current)
 }
 
 /// Does what the system may refuse.
@@ -138,7 +140,8 @@ pub(super) fn prepare(
     }
     // Nothing may fail from here on.
     let is_set = |(name, value): &(String, String)| {
-        Config::canonical_name(name) == Some("value-compression") && value.eq_ignore_ascii_case("yes")
+        Config::canonical_name(name) == Some(option!("value-compression").name)
+            && value.eq_ignore_ascii_case("yes")
     };
     if pairs.iter().any(is_set) {
         // Before other threads see a lower limit that comes with it, for which they would evict.
@@ -157,15 +160,15 @@ pub(super) fn prepare(
 pub(super) fn apply(node: &Node) {
     let settings = node.config.settings();
     log::set_level(settings.loglevel);
-    log::set_format(settings.service.log_format);
+    log::set_format(settings.log_format);
     node.clients.configure(&settings);
     node.effects.tracking.set_max_keys(settings.tracking_max_keys);
     node.users.configure(&node.config);
     append_log::reconfigure(node);
     node.engine.tune(settings.tuning);
-    node.config.memory_rules().apply_to(&node.engine);
-    node.engine.set_idempotency_window(settings.service.idempotency_window);
-    node.engine.tune_modules(settings.service.modules);
+    settings.apply_memory_rules(&node.engine);
+    node.engine.set_idempotency_window(settings.idempotency_window());
+    node.engine.tune_modules(settings.modules());
     node.update_history_time();
     node.freeing.control.configure(&node.config);
     node.freeing.wake();

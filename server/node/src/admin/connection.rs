@@ -112,7 +112,7 @@ fn greet(node: &Node, session: &Session, protocol: Protocol, reply: &mut ReplyWr
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
-    reply.bulk(settings.service.redis_version.as_bytes());
+    reply.bulk(settings.redis_version.as_bytes());
     reply.bulk(b"proto");
     reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nuthatch_config::option;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -95,7 +96,7 @@ pub(super) fn promote(node: &Node, replid: &[u8]) -> Result<(), &'static str> {
         Err("ERR PSYNC FAILOVER can't be sent to a replica that is loading.")
     } else {
         node.role.stand_alone();
-        node.config.note("replicaof", "");
+        node.config.note(option!("replicaof"), "");
         Ok(())
     }
 }

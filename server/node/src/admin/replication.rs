@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use nuthatch_cluster::replication::Role;
+use nuthatch_config::option;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::number::parse_integer;
 
@@ -227,7 +228,7 @@ fn stand_alone(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         reply.ok();
         return Flow::Done;
     }
-    call.node.config.note("replicaof", "");
+    call.node.config.note(option!("replicaof"), "");
     // In a transaction nobody waits: writes are refused for some moments more.
     if call.session.executing {
         reply.ok();
@@ -249,6 +250,6 @@ fn follow(call: &Call<'_>, host: &[u8], port: &[u8], reply: &mut ReplyWriter<'_>
     if !import::follow(call.node, Primary { host: host.clone(), port }) {
         return reply.simple("OK Already connected to specified master");
     }
-    call.node.config.note("replicaof", &format!("{host} {port}"));
+    call.node.config.note(option!("replicaof"), &format!("{host} {port}"));
     reply.ok();
 }

@@ -162,10 +162,10 @@ fn parse(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(
     } else if is(C::FtInfo) {
         Task::Info(index)
     } else {
-        let service = node.config.settings().service;
+        let settings = node.config.settings();
         let limits = Limits {
-            timeout: service.search_timeout,
-            bytes: service.search_max_bytes,
+            timeout: settings.search_timeout,
+            bytes: settings.search_max_bytes,
             can_allocate: |bytes| {
                 bytes < headroom::LARGE || headroom::reserve(bytes, OnShortage::Retry).is_ok()
             },
@@ -193,9 +193,7 @@ pub(crate) fn forwarded_words<'a>(task: &'a Task, args: Args<'a>) -> Vec<&'a [u8
 pub(crate) fn timeout(node: &Node, task: &Task) -> Duration {
     match task {
         Task::Query(_, request) => request.timeout(),
-        Task::Info(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => {
-            node.config.settings().service.search_timeout
-        }
+        Task::Info(_) | Task::ReadCursor(..) | Task::DeleteCursor(_) => node.config.settings().search_timeout,
         Task::List | Task::Edit(_) | Task::CreateEmpty(_) | Task::DropWithDocuments(_) => Duration::MAX,
     }
 }
@@ -218,7 +216,7 @@ pub(crate) fn cursor_owner(node: &Node, session: &Session, index: &[u8], id: u64
         user: session.auth.user_name().to_owned(),
         index: (session.db, index.to_vec()),
         now: Duration::from_millis(clock::now().0),
-        bytes_max: node.config.settings().service.search_max_bytes.min(BUDGET.share(Share::Cursors)),
+        bytes_max: node.config.settings().search_max_bytes.min(BUDGET.share(Share::Cursors)),
     }
 }
 

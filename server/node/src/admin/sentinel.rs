@@ -184,13 +184,14 @@ async fn promote(node: &Node) -> Result<(), String> {
 /// Says nothing about the data or the machine, because it may need no login.
 fn info(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (node, tls) = (call.node, call.session.client.addr.is_tls());
-    let (ports, service) = (node.config.settings().service.sentinel, describe(node, tls).ok());
+    let settings = node.config.settings();
+    let service = describe(node, tls).ok();
     let server = vec![
-        ("redis_version", node.config.settings().service.redis_version.to_owned()),
+        ("redis_version", settings.redis_version.to_owned()),
         ("nuthatch_version", env!("CARGO_PKG_VERSION").to_owned()),
         ("redis_mode", "sentinel".to_owned()),
         ("run_id", node.run_id.clone()),
-        ("tcp_port", if tls { ports.tls_port } else { ports.port }.to_string()),
+        ("tcp_port", if tls { settings.sentinel.tls_port } else { settings.sentinel.port }.to_string()),
         ("uptime_in_seconds", (call.now.0.saturating_sub(node.started.0) / 1000).to_string()),
     ];
     let clients = vec![("connected_clients", node.clients.count_at(ListenerKind::Sentinel).to_string())];

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::topology::{Property, ScriptRecords, Topology, TopologyChange, property};
-use nuthatch_config::Config;
+use nuthatch_config::{Config, option};
 use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand, ScriptCommand};
 use nuthatch_proto::resp::Args;
 
@@ -59,7 +59,7 @@ impl<'a> Changes<'a> {
 
     /// Fails if the members' default users, `definitions`, rule out the new password.
     pub(crate) fn check(&self, node: &Node, definitions: &[Definition]) -> Result<(), String> {
-        match self.options.get("requirepass") {
+        match self.options.get(option!("requirepass").name) {
             Some(password) => edit::check_password(node, password, definitions),
             None => Ok(()),
         }
@@ -75,7 +75,7 @@ impl<'a> Changes<'a> {
         is_current: bool,
     ) -> Result<(), String> {
         let mut has_changed = self.commit(node, cluster, is_current).await?;
-        if let Some(password) = self.options.get("requirepass") {
+        if let Some(password) = self.options.get(option!("requirepass").name) {
             has_changed |=
                 edit::share_password(node, password, definitions, is_current).await.map_err(not_stored)?;
         }

@@ -38,8 +38,8 @@ fn log<'a>(node: &'a Node, name: &[u8]) -> Option<&'a Slowlog> {
     let (telemetry, settings) = (&node.telemetry, node.config.settings());
     let (log, max_len) = match &name.to_ascii_lowercase()[..] {
         b"slow" => (&telemetry.slowlog, settings.slowlog.max_len),
-        b"large-request" => (&telemetry.large_requests, settings.slowlog.requests.max_len),
-        b"large-reply" => (&telemetry.large_replies, settings.slowlog.replies.max_len),
+        b"large-request" => (&telemetry.large_requests, settings.slowlog.requests_max_len),
+        b"large-reply" => (&telemetry.large_replies, settings.slowlog.replies_max_len),
         _ => return None,
     };
     log.trim(max_len);

@@ -49,7 +49,7 @@ pub(super) fn run(Command::Check { file, json, redis_server, options }: &Command
         }
         warnings = config.without_effect().into_iter().map(no_effect).collect();
         warnings.extend(config.warnings());
-        warnings.extend(config.memory_rules().reservation_warning());
+        warnings.extend(config.settings().reservation_warning());
         errors.extend(startup_errors(&config.settings(), &mut warnings));
         let renames = config.declared().unknown_renames.iter();
         warnings.extend(
@@ -145,7 +145,7 @@ fn port_conflicts(settings: &Settings) -> Vec<String> {
         ("cluster-port", cluster_port, &settings.bind),
         ("http-port", settings.http_port, &settings.http_bind),
     ];
-    ports.extend(settings.service.ports().map(|(option, port, _)| (option, port, &settings.bind)));
+    ports.extend(settings.ports().map(|(option, port, _)| (option, port, &settings.bind)));
     let conflict = |index: usize| {
         let (option, port, addresses) = ports[index];
         let mut earlier = ports[..index].iter();

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nuthatch_config::{Config, Program, Request, reference};
+use nuthatch_config::{Config, Program, Request, Settings, option, reference};
 
 use super::{fail, say};
 use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
@@ -40,8 +40,8 @@ pub(super) fn run(arguments: &[String], program: Program, version: &str) -> Exit
     }
     // The parent of a dev node watches it.
     let may_daemonize = program != Program::DevNode;
-    let service = config.settings().service;
-    if !(may_daemonize && service.daemonize && Supervisor::detect(service.supervised) == Supervisor::None) {
+    let Settings { daemonize, supervised, .. } = **config.settings();
+    if !(may_daemonize && daemonize && Supervisor::detect(supervised) == Supervisor::None) {
         return serve(config, None);
     }
     match daemon::fork() {
@@ -54,11 +54,11 @@ pub(super) fn run(arguments: &[String], program: Program, version: &str) -> Exit
 
 /// The defaults that Compose files expect of Redis's and Valkey's images.
 fn apply_image_defaults(config: &Config) {
-    if config.configured_value("protected-mode").is_none() {
-        config.note("protected-mode", "no");
+    if config.configured_value(option!("protected-mode")).is_none() {
+        config.note(option!("protected-mode"), "no");
     }
-    if config.configured_value("save").is_none() && !config.settings().service.proxy.only {
-        config.note("save", DEFAULT_SAVE_POINTS);
+    if config.configured_value(option!("save")).is_none() && !config.settings().proxy.only {
+        config.note(option!("save"), DEFAULT_SAVE_POINTS);
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use dashmap::DashMap;
 use nuthatch_cluster::topology::ProcessId;
-use nuthatch_config::{ServiceSettings, Settings};
+use nuthatch_config::Settings;
 use nuthatch_engine::Outcome;
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Protocol;
@@ -52,7 +52,7 @@ impl Clients {
         }
         self.limits.set(limits);
         self.budget.set_limit(settings.maxmemory_clients);
-        let ServiceSettings { sentinel, proxy, memcached, .. } = settings.service;
+        let Settings { sentinel, proxy, memcached, .. } = settings;
         let memcached_kind =
             if settings.cluster.enabled { ListenerKind::MemcachedProxy } else { ListenerKind::Memcached };
         self.ports.get_or_init(|| {

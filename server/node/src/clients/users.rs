@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use nuthatch_acl::{self as acl, DEFAULT_USER, Options, PasswordHash, User};
 use nuthatch_cluster::topology::{GroupId, Topology, UserRecords, UserUpdate};
-use nuthatch_config::{Config, PerUser};
+use nuthatch_config::{Config, OptionSpec, PerUser, option};
 use parking_lot::Mutex;
 
 pub(super) use self::login::Identity;
@@ -59,7 +59,7 @@ impl Credential {
     }
 }
 
-pub(crate) const MEMCACHED_USER: &str = "memcached-user";
+pub(crate) const MEMCACHED_USER: &OptionSpec = option!("memcached-user");
 
 /// All users of a node.
 pub(crate) struct Users {
@@ -117,7 +117,7 @@ impl Users {
             in_files: local.keys().cloned().collect(),
             local,
             own_database_count: settings.databases,
-            has_memcached_port: settings.service.memcached.is_enabled(),
+            has_memcached_port: settings.memcached.is_enabled(),
             local_memcached_user: config.configured_value(MEMCACHED_USER),
             options: settings.acl.options,
             requirepass: settings.requirepass.clone(),
@@ -145,9 +145,9 @@ impl Users {
         let limits = [
             settings.acl.max_connections.clone(),
             settings.acl.max_rate.clone(),
-            config.value("user-cpu-weight").parse().unwrap_or_default(),
+            settings.acl.cpu_weights.clone(),
         ];
-        table.local_databases = config.value("user-database").parse().unwrap_or_default();
+        table.local_databases.clone_from(&settings.acl.databases);
         if table.local_limits != limits {
             table.local_limits = limits;
             table.apply_limits();
@@ -168,17 +168,22 @@ impl Users {
             table.local = table.all();
             table.agreed = Arc::default();
         }
-        let limits = ["user-max-connections", "user-max-commands-per-second", "user-cpu-weight"]
-            .map(|option| topology.setting(option)?.parse().ok());
+        let limits = [
+            option!("user-max-connections"),
+            option!("user-max-commands-per-second"),
+            option!("user-cpu-weight"),
+        ]
+        .map(|option| topology.setting(option.name)?.parse().ok());
         if table.agreed_limits != limits {
             table.agreed_limits = limits;
             table.apply_limits();
         }
-        table.agreed_databases = topology.setting("user-database").and_then(|text| text.parse().ok());
+        table.agreed_databases =
+            topology.setting(option!("user-database").name).and_then(|text| text.parse().ok());
         if table.has_memcached_port {
             table.agreed_memcached_user = topology
                 .nodes()
-                .find_map(|node| topology.configured(node.id, MEMCACHED_USER))
+                .find_map(|node| topology.configured(node.id, MEMCACHED_USER.name))
                 .map(str::to_owned);
         }
         table.database_count = (topology.assigned() > 0).then(|| topology.databases());

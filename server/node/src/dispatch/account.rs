@@ -340,8 +340,8 @@ fn note(
 fn may_be_large(settings: &Settings, args: Args<'_>, reply: &[u8]) -> bool {
     // No header of a request or an argument is longer.
     const HEADER_MAX: usize = 16;
-    reply.len() >= settings.slowlog.replies.min_bytes
-        || args.bytes() + HEADER_MAX * (args.len() + 1) >= settings.slowlog.requests.min_bytes
+    reply.len() >= settings.slowlog.reply_min_bytes
+        || args.bytes() + HEADER_MAX * (args.len() + 1) >= settings.slowlog.request_min_bytes
 }
 
 /// Tells COMMANDLOG of a command whose request or reply is large.
@@ -352,12 +352,13 @@ fn note_sizes(thread: &Thread, settings: &Settings, client: &Client, args: Args<
         return;
     }
     let telemetry = &thread.node.telemetry;
-    for (log, limits, bytes) in [
-        (&telemetry.large_requests, settings.slowlog.requests, length(args)),
-        (&telemetry.large_replies, settings.slowlog.replies, reply.len() as u64),
+    let limits = &settings.slowlog;
+    for (log, min_bytes, max_len, bytes) in [
+        (&telemetry.large_requests, limits.request_min_bytes, limits.requests_max_len, length(args)),
+        (&telemetry.large_replies, limits.reply_min_bytes, limits.replies_max_len, reply.len() as u64),
     ] {
-        if bytes >= limits.min_bytes as u64 {
-            log.add(log_entry(client, args, bytes), limits.max_len);
+        if bytes >= min_bytes as u64 {
+            log.add(log_entry(client, args, bytes), max_len);
         }
     }
 }

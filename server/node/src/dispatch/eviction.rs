@@ -165,11 +165,11 @@ pub(super) fn owns_data(node: &Node) -> bool {
 pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<(), Full> {
     let engine = &node.engine;
     let can_compress = |db| engine.compresses() && engine.can_compress(db, compression::write_demand());
-    let may_grow = match side.memory_rules.databases.get(db) {
-        None => side.memory_rules.policy(None).is_some(),
+    let may_grow = match side.settings.memory.databases.get(db) {
+        None => side.settings.memory.policy(None).is_some(),
         Some(_) if side.sees_expired || engine.is_passive() || engine.is_frozen() => return Ok(()),
         Some(_)
-            if side.memory_rules.policy(Some(db)).is_none()
+            if side.settings.memory.policy(Some(db)).is_none()
                 && side.is_above_limit(engine, db)
                 && !can_compress(Some(db)) =>
         {
@@ -177,7 +177,7 @@ pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<()
         }
         Some(_) => {
             side.is_within_reservation(engine, db)
-                || memory::borrowers(&side.memory_rules, engine).next().is_some()
+                || memory::borrowers(&side.settings.memory, engine).next().is_some()
         }
     };
     if !may_grow && BUDGET.is_full(side.settings.maxmemory) && !can_compress(None) {
@@ -229,7 +229,7 @@ pub(super) fn make_room_for_exec(
 impl EngineSide {
     #[inline]
     pub(super) fn has_database_rules(&self) -> bool {
-        !self.memory_rules.databases.is_empty()
+        !self.settings.memory.databases.is_empty()
     }
 
     /// The lower of the node's two limits.
@@ -243,12 +243,13 @@ impl EngineSide {
 
     #[inline]
     fn is_above_limit(&self, engine: &Engine, db: usize) -> bool {
-        let limit = self.memory_rules.databases.get(db).map_or(0, |rules| rules.limit);
+        let limit = self.settings.memory.databases.get(db).map_or(0, |rules| rules.limit);
         limit > 0 && engine.estimate_memory(db) > limit && engine.memory_exceeds(db, limit)
     }
 
     fn is_within_reservation(&self, engine: &Engine, db: usize) -> bool {
-        self.memory_rules
+        self.settings
+            .memory
             .databases
             .get(db)
             .is_some_and(|rules| rules.reserved > 0 && !engine.memory_exceeds(db, rules.reserved))
@@ -257,7 +258,7 @@ impl EngineSide {
     /// Whether a database that evicts nothing would grow into the others' unused reservations.
     #[inline]
     fn takes_reserved(&self, engine: &Engine, db: usize) -> bool {
-        let rules = &*self.memory_rules;
+        let rules = &self.settings.memory;
         let maxmemory = self.settings.maxmemory;
         rules.reserved > 0
             && !self.sees_expired
@@ -294,7 +295,7 @@ impl EngineSide {
             if !memory::is_eviction_due(&self.settings) {
                 break;
             }
-            if self.settings.service.evicts && engine.lazyfree().pending > 0 {
+            if self.settings.evicts && engine.lazyfree().pending > 0 {
                 engine.reclaim(FREED_AT_ONCE);
                 continue;
             }
@@ -313,7 +314,7 @@ impl EngineSide {
         if self.has_database_rules() {
             return self.evict_from_borrower(thread, now);
         }
-        let Some(eviction) = self.memory_rules.policy(None) else { return Evicted::Nothing };
+        let Some(eviction) = self.settings.memory.policy(None) else { return Evicted::Nothing };
         let mut chart = mem::take(&mut self.charts.all);
         let evicted = self.evict_one(thread, now, eviction, &mut chart);
         self.charts.all = chart;
@@ -343,7 +344,7 @@ impl EngineSide {
         let (mut outcome, mut tried) = (Evicted::Nothing, Vec::new());
         loop {
             let is_due = |db| self.charts.retry_at.get(&db).is_none_or(|&time| time <= now.0);
-            let untried = memory::borrowers(&self.memory_rules, &thread.node.engine)
+            let untried = memory::borrowers(&self.settings.memory, &thread.node.engine)
                 .filter(|(db, _)| !tried.contains(db));
             let Some((db, _)) = untried.max_by_key(|&(db, bytes)| (is_due(db), bytes)) else {
                 return outcome;
@@ -359,7 +360,7 @@ impl EngineSide {
     }
 
     fn evict_from(&mut self, thread: &Thread, now: Timestamp, db: usize) -> Evicted {
-        let Some(eviction) = self.memory_rules.policy(Some(db)) else { return Evicted::Nothing };
+        let Some(eviction) = self.settings.memory.policy(Some(db)) else { return Evicted::Nothing };
         let mut charts = mem::take(&mut self.charts.databases);
         let chart = charts.entry(db).or_insert_with(|| Chart::of_database(db));
         let evicted = self.evict_one(thread, now, eviction, chart);

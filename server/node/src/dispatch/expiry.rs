@@ -216,7 +216,7 @@ fn expire_some(thread: &Thread) -> bool {
 /// Evicts keys if memory is short although nobody writes; whether more may have to go.
 pub(super) fn evict_some(thread: &Thread) -> bool {
     let settings = thread.node.config.settings();
-    let rules = thread.node.config.memory_rules();
+    let rules = &settings.memory;
     let over_limit = rules.databases.iter().enumerate().filter(|(db, own)| {
         rules.policy(Some(*db)).is_some()
             && own.limit > 0
@@ -225,7 +225,7 @@ pub(super) fn evict_some(thread: &Thread) -> bool {
     });
     let is_over = || memory::is_over_limit(&settings) && !thread.node.engine.can_compress(None, Demand::Load);
     let is_due = || is_over() || over_limit.clone().next().is_some();
-    if !settings.service.evicts || !is_due() || thread.node.role.is_replica() {
+    if !settings.evicts || !is_due() || thread.node.role.is_replica() {
         BUDGET.set_nothing_to_evict(false);
         return false;
     }

@@ -93,7 +93,7 @@ pub(super) fn add(
     command: Command<'_>,
     position: usize,
 ) -> Result<Option<Flow>, Refusal> {
-    let (target, is_strict) = (target(env, session, settings, command)?, settings.service.proxy.strict_order);
+    let (target, is_strict) = (target(env, session, settings, command)?, settings.proxy.strict_order);
     let is_ordered = is_strict || matches!(target, Target::Ordered(_));
     let (slot, mut kind) = match target {
         Target::Queue => return Ok(None),

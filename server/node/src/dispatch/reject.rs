@@ -38,7 +38,7 @@ pub(super) fn answer(
         let may_split = spec.is_some_and(|spec| {
             spec.handler == Handler::Transaction(TransactionCommand::Exec)
                 || matches!(spec.routing, Routing::Split(_))
-        }) && !settings.service.proxy.split_transactions;
+        }) && !settings.proxy.split_transactions;
         refusal = Refusal::NeedsOneSlot(if may_split { SPLIT_HINT } else { "" });
     } else if matches!(refusal, Refusal::Redirect(_)) && thread.node.is_plain(&session.client) {
         refusal = Refusal::Role(NO_CURRENT_DATA);

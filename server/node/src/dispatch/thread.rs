@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nuthatch_budget::SHORT_REPLY;
 use nuthatch_cluster::forwarding::entry::Routes;
-use nuthatch_config::{Config, MemoryRules, Settings};
+use nuthatch_config::{Config, Settings};
 use nuthatch_engine::{Chart, Context, KeysInUse, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::{LogIndex, Timestamp};
 use nuthatch_proto::resp::Attachments;
@@ -161,7 +161,6 @@ pub(crate) struct EngineSide {
     pub(crate) ledger: Ledger,
     /// Where the thread looks for keys to evict.
     pub(super) charts: Charts,
-    pub(super) memory_rules: Arc<MemoryRules>,
     /// The buffer of the requests that run, if the store may keep it.
     pub(super) request: Option<SharedRequest>,
     /// What belongs into the replies of the last batch and was not copied there.
@@ -179,7 +178,6 @@ impl EngineSide {
             polled_time: Duration::ZERO,
             sees_expired: false,
             settings: Arc::clone(&config.settings()),
-            memory_rules: config.memory_rules(),
             topology_change: LogIndex(0),
             clock: Offsets::default(),
             ledger,
@@ -201,7 +199,6 @@ impl EngineSide {
         let settings = node.config.settings();
         if !Arc::ptr_eq(&self.settings, &settings) {
             self.settings = Arc::clone(&settings);
-            self.memory_rules = node.config.memory_rules();
         }
     }
 

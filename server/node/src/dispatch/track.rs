@@ -15,7 +15,7 @@ use crate::state::session::Session;
 #[cold]
 pub(super) fn before_request(env: &Env<'_>, session: &Session, side: &mut EngineSide, replies: &mut Vec<u8>) {
     // Keys that are due for eviction go now, or they would be invalidated right after they were read.
-    if side.settings.service.evicts && !env.thread.node.pause.is_on(env.now) {
+    if side.settings.evicts && !env.thread.node.pause.is_on(env.now) {
         let _ = eviction::make_room(env, session, side, session.db, Args::new(&[], &[]));
     }
     if session.client.is_pushed() {

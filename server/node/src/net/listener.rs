@@ -63,7 +63,7 @@ pub(crate) enum Listener {
 impl Listener {
     fn is_memcached(&self, settings: &Settings) -> bool {
         let (Self::Tcp(listener) | Self::Tls(listener)) = self else { return false };
-        let memcached = settings.service.memcached;
+        let memcached = &settings.memcached;
         listener
             .local_addr()
             .is_ok_and(|address| [memcached.port, memcached.tls_port].contains(&address.port()))

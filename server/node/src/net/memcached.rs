@@ -45,8 +45,7 @@ impl Host for Thread {
     fn recognize(&self, user: &[u8], password: &[u8]) -> Recognized {
         let users = &self.node.users;
         // A proxy-only node does not know the users in the members' files.
-        let has_others =
-            || self.node.config.settings().service.proxy.only || users.count() > 1 || !users.is_open();
+        let has_others = || self.node.config.settings().proxy.only || users.count() > 1 || !users.is_open();
         match users.get(user) {
             Some(user) if user.is_nopass() => Recognized::User,
             Some(user) if user.passwords().contains(&PasswordHash::of(password)) => Recognized::Password,
@@ -304,7 +303,7 @@ impl Translator {
             let settings = thread.node.config.settings();
             // A longer argument would close the connection.
             let longest = (settings.max_bulk_len as usize).saturating_sub(Header::LEN);
-            settings.service.memcached.max_item_size.min(longest)
+            settings.memcached.max_item_size.min(longest)
         };
         let resp = &mut *thread.translated.borrow_mut();
         resp.clear();

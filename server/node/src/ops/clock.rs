@@ -84,7 +84,7 @@ fn needs_correction(node: &Node) -> bool {
 
 /// Makes absolute times follow the wall clock if they do not; whether that was so. Takes the global lock.
 pub(crate) fn correct(node: &Node) -> bool {
-    let expects_pauses = node.config.value("clock-forward-jump") == "elapsed";
+    let expects_pauses = node.config.settings().clock_jumps_elapse;
     node.engine.stand_still(|| {
         let is_needed = needs_correction(node);
         let step_ms = node.effects.clock.error();

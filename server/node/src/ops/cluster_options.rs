@@ -11,7 +11,7 @@ use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::{
     DATABASES, FAILOVER_TIMEOUT, LAYOUT, Layout, Role, Topology, TopologyChange, property,
 };
-use nuthatch_config::Config;
+use nuthatch_config::{Config, OptionSpec, option};
 use nuthatch_proto::slot::SLOT_COUNT;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -78,7 +78,7 @@ fn configured(node: &Node) -> Vec<(&'static str, Option<String>)> {
 }
 
 fn databases_option(is_sharded: bool) -> &'static str {
-    if is_sharded { DATABASES } else { "databases" }
+    if is_sharded { DATABASES } else { option!("databases").name }
 }
 
 /// Empty while the cluster is forming.
@@ -96,13 +96,13 @@ pub(crate) fn overridden(node: &Node, topology: &Topology) -> Vec<Overridden> {
         })?;
         Some(Overridden { option, configured, agreed })
     });
-    let databases = (is_formed && !node.config.settings().service.proxy.only).then(|| Overridden {
+    let databases = (is_formed && !node.config.settings().proxy.only).then(|| Overridden {
         option: databases_option(node.config.is_sharded()),
         configured: node.engine.databases().to_string(),
         agreed: topology.databases().to_string(),
     });
     let shared = property::shared_options(topology).filter_map(|(option, (_, agreed))| {
-        let configured = node.config.configured_value(option)?;
+        let configured = node.config.configured_value(OptionSpec::find(option)?)?;
         let agreed = Config::value_after(option, &configured, agreed).unwrap_or_else(|| agreed.to_owned());
         Some(Overridden { option: Config::shared_name(option)?, configured, agreed })
     });
@@ -205,8 +205,8 @@ fn unpublished(node: &Node, view: &View, at_startup: &[(&str, Option<String>)]) 
         }
     }
     let user = node.config.configured_value(MEMCACHED_USER).filter(|name| !name.is_empty());
-    let change = |user| TopologyChange::configured(view.me, MEMCACHED_USER, user);
-    if change(user.as_deref()) != change(view.topology.configured(view.me, MEMCACHED_USER)) {
+    let change = |user| TopologyChange::configured(view.me, MEMCACHED_USER.name, user);
+    if change(user.as_deref()) != change(view.topology.configured(view.me, MEMCACHED_USER.name)) {
         changes.push(change(user.as_deref()));
     }
     changes

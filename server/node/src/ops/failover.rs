@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use nuthatch_config::option;
+
 use super::import;
 use crate::clients::pause::Switch;
 use crate::effects::feed::Follower;
@@ -45,7 +47,7 @@ pub(crate) fn abort(node: &Node, reason: &str) -> bool {
         Stage::Waiting(_) => end(node, &mut stage),
         Stage::Handshake { .. } | Stage::Reverting => {
             node.role.stand_alone();
-            node.config.note("replicaof", "");
+            node.config.note(option!("replicaof"), "");
             *stage = Stage::Reverting;
         }
     }
@@ -111,7 +113,7 @@ fn poll(node: &Node, request: &Request, drained: &mut Option<Request>) {
     }
     if let Some(target) = ready.or(forced) {
         *stage = Stage::Handshake { replid: node.effects.feed.status().replid };
-        node.config.note("replicaof", &format!("{} {}", target.host, target.port));
+        node.config.note(option!("replicaof"), &format!("{} {}", target.host, target.port));
         import::follow(node, target);
     } else if has_timed_out && !request.force {
         tracing::warn!("FAILOVER aborted: no replica caught up before the timeout");

@@ -47,7 +47,7 @@ pub(crate) fn has_capacity(node: &Node, db: usize, growth: Growth) -> bool {
     }
     // Eviction keeps a full cache only about at its limit.
     let extended = |limit: u64| limit.saturating_add(limit / 32);
-    let own_limit = node.config.memory_rules().databases.get(db).map_or(0, |rules| rules.limit);
+    let own_limit = node.config.settings().memory.databases.get(db).map_or(0, |rules| rules.limit);
     BUDGET.data() <= extended(BUDGET.data_limit(node.config.settings().maxmemory))
         && (own_limit == 0 || node.engine.estimate_memory(db) <= extended(own_limit))
 }

@@ -155,7 +155,7 @@ impl Inspector {
 
     /// The groups that `key-groups` names, from the last scan. Starts the next step of the scan, and does not wait for it.
     pub(crate) fn named_groups(&self) -> Vec<KeyGroup> {
-        let is_named = !self.node.config.memory_rules().key_groups().is_empty();
+        let is_named = !self.node.config.settings().key_groups.is_empty();
         if !is_named || !self.node.config.settings().key_sampling || self.is_cluster_replica() {
             return Vec::new();
         }
@@ -236,7 +236,7 @@ impl Inspector {
 
 /// The databases that are in use or have rules; none without rules per database.
 pub(crate) fn databases(node: &Node) -> Vec<DatabaseReport> {
-    let rules = node.config.memory_rules();
+    let rules = &node.config.settings().memory;
     let reports = rules.databases.iter().enumerate().filter_map(|(db, rules)| {
         let usage = node.engine.database_usage(db);
         (rules.is_named || usage != DatabaseUsage::default()).then(|| DatabaseReport {

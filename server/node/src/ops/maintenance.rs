@@ -56,13 +56,13 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 /// Sends `MOVING` to the subscribed clients of the proxy port that have not got it.
 pub(crate) fn announce_moving(node: &Node, id: u64) {
-    let balancers = ["proxy-balancer", "tls-proxy-balancer"].map(|name| node.config.value(name));
+    let proxy = &node.config.settings().proxy;
     for client in node.clients.all() {
         let Some(endpoint) = client.moving_endpoint() else { continue };
         if !client.is_proxied() || client.is_moving() {
             continue;
         }
-        let balancer = balancers[usize::from(client.addr.is_tls())].as_bytes();
+        let balancer = if client.addr.is_tls() { &proxy.tls_balancer } else { &proxy.balancer }.as_bytes();
         // Without a balancer the client has nowhere to move, and waiting for it would only prolong the restart.
         if balancer.is_empty() {
             continue;

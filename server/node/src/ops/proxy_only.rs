@@ -20,15 +20,15 @@ pub(crate) async fn await_first_join(node: &Node, stream: &Stream) -> bool {
     else {
         return true;
     };
-    let service = node.config.settings().service;
+    let settings = Arc::clone(&node.config.settings());
     let limit = match stream.addresses().map(|(_, local)| node.clients.listener_at(&local)) {
         Ok(listener) if !listener.forwards() => return true,
         // The outage has lasted since the node started.
         Ok(listener) if listener.is_memcached() => {
             let uptime = Duration::from_millis(clock::now().0.saturating_sub(node.started.0));
-            service.memcached.read_timeout.min(service.proxy.timeout).saturating_sub(uptime)
+            settings.memcached.read_timeout.min(settings.proxy.timeout).saturating_sub(uptime)
         }
-        Ok(_) | Err(_) => service.proxy.timeout,
+        Ok(_) | Err(_) => settings.proxy.timeout,
     };
     let mut views = cluster.subscribe();
     let _ = Box::pin(timeout(limit, views.wait_for(|_| !cluster.will_join()))).await;

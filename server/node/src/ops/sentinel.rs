@@ -16,7 +16,7 @@ use crate::sys::clock;
 const INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) fn master_name(node: &Node) -> String {
-    node.config.value("sentinel-master-name")
+    node.config.settings().sentinel.master_name.clone()
 }
 
 /// A switchover that has only stopped the writes may still be aborted.
@@ -56,8 +56,8 @@ pub(crate) fn describe_in_any_role(node: &Node, tls: bool) -> Result<Service, No
 
 /// Publishes events to the clients of the plaintext or the TLS port, if the node has it.
 pub(crate) async fn publish_events(node: Arc<Node>, tls: bool) {
-    let settings = node.config.settings().service.sentinel;
-    let port = if tls { settings.tls_port } else { settings.port };
+    let port =
+        if tls { node.config.settings().sentinel.tls_port } else { node.config.settings().sentinel.port };
     let Some(cluster) = node.cluster.as_ref().filter(|_| port != 0) else { return };
     let (mut views, mut last) = (cluster.subscribe(), None);
     let mut was_active = is_active(&node);

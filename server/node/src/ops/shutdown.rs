@@ -82,7 +82,7 @@ fn waits_for_replicas(node: &Node, wish: Wish) -> bool {
 
 /// `cluster-shutdown-wait`, in seconds.
 fn shutdown_wait(node: &Node) -> u64 {
-    node.config.value("cluster-shutdown-wait").parse().unwrap_or(0)
+    node.config.settings().cluster.shutdown_wait
 }
 
 /// Ends the node, but not at once if its cluster needs it: orchestrators do not know the shards.
@@ -179,11 +179,12 @@ pub(crate) fn stop_writes(node: &Node) {
 
 /// Gives the load balancer time to see that readiness fails, and then waits until the connections to the ports that forward have closed.
 async fn drain(node: &Node, cluster: &MetadataHandle) {
-    let ports = node.config.settings().service.forwarding_ports();
+    let ports = node.config.settings().forwarding_ports();
     if ports == [0; 4] {
         return;
     }
-    sleep(Duration::from_millis(node.config.value("proxy-drain-delay").parse().unwrap_or(0))).await;
+    let delay = node.config.settings().proxy.drain_delay;
+    sleep(delay).await;
     node.listening.close(&ports);
     let moving_id = clock::wall().as_millis() as u64;
     announce_moving(node, moving_id);

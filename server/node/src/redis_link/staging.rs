@@ -31,7 +31,7 @@ pub(super) struct Staging {
 impl Staging {
     /// `None` if the snapshot is to be loaded straight from the socket.
     pub(super) fn if_needed(engine: &Engine, settings: &Settings) -> Option<Self> {
-        if !has_keys(engine) || settings.replication.flush_before_load {
+        if !has_keys(engine) || settings.replication.flushes_before_load() {
             return None;
         }
         match tempfile::tempfile_in(&settings.dir).or_else(|_| tempfile::tempfile()) {

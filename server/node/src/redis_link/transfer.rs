@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nuthatch_config::DisklessLoad;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Context, EffectSink, Engine, LoadError, Loaded, NoEffects, Rng, Stats, Wanted};
 
@@ -222,7 +223,7 @@ pub(super) fn receive(
     node.effects.feed.disconnect();
     if !node.in_cluster()
         && has_keys(engine)
-        && node.config.value("repl-diskless-load") == "swapdb"
+        && node.config.settings().replication.diskless_load == DisklessLoad::SwapDb
         && may_hold_two_copies()
     {
         return swap(thread, position, time, |aside| {
@@ -276,7 +277,7 @@ fn swap(
     let aside = Arc::new(aside);
     aside.set_loading_pause(headroom::pause_applying);
     aside.tune(node.config.settings().tuning);
-    node.config.memory_rules().apply_to(&aside);
+    node.config.settings().apply_memory_rules(&aside);
     let received = node.freeing.control.compression.while_loading(&aside, || load(&aside));
     node.role.is_loading_aside.store(false, Ordering::Relaxed);
     let loaded = received?;

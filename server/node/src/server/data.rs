@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use nuthatch_config::{Program, Settings};
+use nuthatch_config::{Program, Settings, option};
 use nuthatch_storage::{Loader, Origin, follow_links, remove_unfinished, remove_unfinished_of};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
@@ -87,7 +87,7 @@ fn panicked() -> StartError {
 
 fn load(node: &Node) -> Result<(), StartError> {
     let (settings, began) = (Arc::clone(&node.config.settings()), clock::monotonic());
-    if settings.service.proxy.only {
+    if settings.proxy.only {
         // The files in its directory are another server's.
         *node.persistence.unloaded_dump.lock() = settings.dump_path().canonicalize().ok();
         node.effects.disk.set_loaded(None);
@@ -142,7 +142,7 @@ fn look_after_dump(node: &Node, settings: &Settings, source: Option<&Source>) {
             if !node.config.settings().persistence.has_save_setting
                 && node.effects.disk.files.check_snapshot(&path).is_ok()
             {
-                node.config.note("save", DEFAULT_SAVE_POINTS);
+                node.config.note(option!("save"), DEFAULT_SAVE_POINTS);
             }
             return;
         }

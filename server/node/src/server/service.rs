@@ -16,7 +16,7 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) fn start(settings: &Settings) -> Self {
-        let supervised = settings.service.supervised;
+        let supervised = settings.supervised;
         let supervisor = Supervisor::detect(supervised);
         if supervisor == Supervisor::None && matches!(supervised, Supervised::Systemd | Supervised::Upstart) {
             tracing::warn!("Option 'supervised' is set, but that service manager did not start the node");

@@ -107,9 +107,7 @@ pub(crate) async fn watch(node: &Arc<Node>, threads: &[IoThread]) {
             }
             let is_ending = node.ending.last().stage == Stage::Final;
             node.effects.feed.keep_alive(&node.config.settings().replication, now, is_ending);
-            node.effects
-                .feed
-                .expire_backlog(&node.engine, || node.config.value("repl-backlog-ttl").parse().unwrap_or(0));
+            node.effects.feed.expire_backlog(&node.engine, node.config.settings().replication.backlog_ttl);
         }
     }
 }

@@ -12,7 +12,7 @@ use rustix::process::{getegid, geteuid};
 
 /// Fails, with the remedy, if the node would store data in a directory that it cannot write.
 pub(crate) fn check_directories(settings: &Settings) -> Result<(), String> {
-    if settings.service.proxy.only {
+    if settings.proxy.only {
         return Ok(());
     }
     let dump = follow_links(&settings.dump_path());

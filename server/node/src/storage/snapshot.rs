@@ -156,7 +156,7 @@ impl Snapshots {
             return false;
         }
         let limit = BUDGET.data_limit(settings.maxmemory);
-        let overshoot = if settings.service.evicts { Share::Overshoot.of(limit) } else { 0 };
+        let overshoot = if settings.evicts { Share::Overshoot.of(limit) } else { 0 };
         // Compaction cannot move those keys, so writers leave what is above the target to the snapshot and to reads.
         BUDGET.data() > limit.saturating_add(overshoot) || BUDGET.above_target(0) > 0
     }

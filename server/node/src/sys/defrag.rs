@@ -117,12 +117,18 @@ impl Fragmentation {
     }
 
     fn is_high(self, settings: &DefragSettings) -> bool {
-        self.bytes >= settings.ignore_bytes && self.percent() >= settings.thresholds[0]
+        self.bytes >= settings.ignore_bytes && self.percent() >= settings.threshold_lower
     }
 
     /// The percentage of a core to spend: linear between the two thresholds.
     fn cpu(self, settings: &DefragSettings) -> u32 {
-        let ([lower, upper], [least, most]) = (settings.thresholds, settings.cpu);
+        let DefragSettings {
+            threshold_lower: lower,
+            threshold_upper: upper,
+            cpu_min: least,
+            cpu_max: most,
+            ..
+        } = *settings;
         let span = upper.saturating_sub(lower).max(1);
         let above = self.percent().saturating_sub(lower).min(span);
         least + (u64::from(most.saturating_sub(least)) * above / span) as u32
@@ -190,7 +196,7 @@ impl Scheduler {
         let cpu = match pace {
             Pace::Urgent => 100,
             Pace::Routine | Pace::Lagging => 50,
-            Pace::Configured if is_purging => settings.cpu[1],
+            Pace::Configured if is_purging => settings.cpu_max,
             Pace::Configured => cycle.fragmentation.cpu(&settings),
         };
         let releases = pace == Pace::Configured || is_purging;
@@ -312,16 +318,19 @@ mod tests {
         let settings = DefragSettings {
             enabled: true,
             ignore_bytes: 200,
-            thresholds: [10, 100],
-            cpu: [1, 25],
-            slice: Duration::ZERO,
-            effort: 1,
+            threshold_lower: 10,
+            threshold_upper: 100,
+            cpu_min: 1,
+            cpu_max: 25,
+            ..DefragSettings::default()
         };
         let at = |bytes| Fragmentation { bytes, used: 1000 };
         assert_eq!([0, 100, 550, 1000, 9000].map(|bytes| at(bytes).cpu(&settings)), [1, 1, 13, 25, 25]);
         assert!(!at(199).is_high(&settings) && at(200).is_high(&settings));
         assert!(!Fragmentation { bytes: 900, used: 10_000 }.is_high(&settings));
         // Redis accepts bounds in the wrong order.
-        assert_eq!(at(9000).cpu(&DefragSettings { thresholds: [50, 20], cpu: [30, 5], ..settings }), 30);
+        let reversed =
+            DefragSettings { threshold_lower: 50, threshold_upper: 20, cpu_min: 30, cpu_max: 5, ..settings };
+        assert_eq!(at(9000).cpu(&reversed), 30);
     }
 }

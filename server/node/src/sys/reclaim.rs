@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use nuthatch_budget::{Event, Limits, ProcessState, Report, Share, UNLIMITED};
-use nuthatch_config::{CgroupUsage, Config, MemoryLimit, MemoryRules, Reading, Settings, SystemMemory};
+use nuthatch_config::{CgroupUsage, Config, MemoryLimit, Reading, Settings, SystemMemory};
 use nuthatch_engine::{Among, Compressor, Engine, Rng};
 use parking_lot::Mutex;
 
@@ -44,36 +44,30 @@ const IDLE_MAX: u64 = 256 << 20;
 #[derive(Clone)]
 struct Options {
     settings: Arc<Settings>,
-    rules: Arc<MemoryRules>,
     system: SystemMemory,
 }
 
 impl Options {
     fn of(config: &Config) -> Self {
-        Self {
-            settings: Arc::clone(&config.settings()),
-            rules: config.memory_rules(),
-            system: SystemMemory::read(),
-        }
+        Self { settings: Arc::clone(&config.settings()), system: SystemMemory::read() }
     }
 
     /// Whether some keys may be out of eviction's reach.
     fn spares_keys(&self) -> bool {
-        !self.rules.databases.is_empty()
-            || self.rules.policy(None).is_some_and(|policy| policy.among == Among::Expiring)
+        !self.settings.memory.databases.is_empty()
+            || self.settings.memory.policy(None).is_some_and(|policy| policy.among == Among::Expiring)
     }
 
     /// The last measurements are as in [`Limits`].
     fn apply(&self, Limits { external, evictable, .. }: Limits) {
-        let process = self.rules.process();
         // Until the next measurement, new keys do not count as evictable.
         let evictable = if self.spares_keys() { evictable.min(BUDGET.data()) } else { UNLIMITED };
         let limits = Limits {
             maxmemory: if self.settings.maxmemory == 0 { UNLIMITED } else { self.settings.maxmemory },
-            process: process.limit.bytes(self.system).unwrap_or(UNLIMITED),
-            compacts_routinely: process.defrag != Some(false),
-            has_default_backlog: process.has_default_backlog,
-            evicts: self.settings.service.evicts,
+            process: self.settings.memory_limit.bytes(self.system).unwrap_or(UNLIMITED),
+            compacts_routinely: !self.settings.defrag.is_turned_off,
+            has_default_backlog: self.settings.replication.has_default_backlog,
+            evicts: self.settings.evicts,
             container: MemoryLimit::Auto.bytes(self.system).unwrap_or(UNLIMITED),
             external,
             evictable,
@@ -89,7 +83,7 @@ impl Options {
 /// Says at startup which limit holds, and where it is set.
 pub(crate) fn log_limit(config: &Config) {
     let Reading { memory, limit_file } = Reading::current();
-    let option = config.memory_rules().process().limit;
+    let option = config.settings().memory_limit;
     match (option.bytes(memory), limit_file.filter(|_| option == MemoryLimit::Auto)) {
         (Some(bytes), Some(file)) => tracing::info!(bytes, source = %file.display(), "Memory limit"),
         (Some(bytes), None) => tracing::info!(bytes, source = %"memory-limit", "Memory limit"),
@@ -238,7 +232,7 @@ impl Reclaimer {
                 engine,
                 &mut self.compressor,
                 options.settings.maxmemory,
-                &options.rules,
+                &options.settings.memory,
             );
         }
         let compressed = self.compressed;
@@ -374,10 +368,10 @@ impl Reclaimer {
             UNLIMITED
         } else if BUDGET.data() < Share::Request.of(limits.process) {
             0
-        } else if options.rules.databases.is_empty() {
+        } else if options.settings.memory.databases.is_empty() {
             engine.expiring_bytes(&mut self.rng)
         } else {
-            memory::borrowers(&options.rules, engine).map(|(_, bytes)| bytes).sum()
+            memory::borrowers(&options.settings.memory, engine).map(|(_, bytes)| bytes).sum()
         }
     }
 

@@ -37,8 +37,8 @@ impl Sockets {
                 .filter(|sockets| !sockets.is_empty()),
         };
         let mut sockets = Self { plain: listen(settings.port)?, tls: listen(settings.tls.port)? };
-        sockets.plain.extend(listen(settings.service.memcached.port)?);
-        sockets.tls.extend(listen(settings.service.memcached.tls_port)?);
+        sockets.plain.extend(listen(settings.memcached.port)?);
+        sockets.tls.extend(listen(settings.memcached.tls_port)?);
         Some(sockets)
     }
 
@@ -98,7 +98,7 @@ impl Listening {
             return Err(refused("port 0 is only allowed at startup"));
         }
         let mut open = self.open.lock();
-        let keeps_a_port = new.service.memcached.is_enabled()
+        let keeps_a_port = new.memcached.is_enabled()
             || [old.port, old.tls.port]
                 .iter()
                 .any(|&port| port != 0 && [new.port, new.tls.port].contains(&port));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use nuthatch_acl::{self as acl, DEFAULT_USER, Dialect, Options, User, user_name};
 use nuthatch_cluster::topology::{Topology, TopologyChange};
-use nuthatch_config::read_acl_file;
+use nuthatch_config::{option, read_acl_file};
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use crate::admin::{Call, NO_CLUSTER, config, text};
@@ -267,7 +267,7 @@ fn finish(
         Err(error) => reply.error(&error),
         Ok(Edit::Delete { existed, .. }) => reply.count(existed),
         Ok(Edit::DefaultPassword(password)) => {
-            node.config.note("requirepass", &password);
+            node.config.note(option!("requirepass"), &password);
             config::apply(node);
             reply.ok();
         }

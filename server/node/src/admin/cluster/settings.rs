@@ -4,7 +4,7 @@
 
 use nuthatch_cluster::rebalance::AUTOMATIC;
 use nuthatch_cluster::topology::{Property, TopologyChange};
-use nuthatch_config::{Config, PerUser, SetError};
+use nuthatch_config::{Config, PerUser, SetError, option};
 use nuthatch_proto::resp::Args;
 
 use super::words::text;
@@ -62,7 +62,9 @@ pub(super) async fn unset(call: &Call<'_>) -> Result<(), Refusal> {
 pub(super) async fn set(call: &Call<'_>) -> Result<(), Refusal> {
     let words: Vec<_> = call.args.skip(2).iter().map(text).collect();
     let changes = changes(call.args).map_err(|error| error.to_string())?;
-    for pair in words.chunks_exact(2).filter(|pair| pair[0].eq_ignore_ascii_case("user-database")) {
+    for pair in
+        words.chunks_exact(2).filter(|pair| pair[0].eq_ignore_ascii_case(option!("user-database").name))
+    {
         let checked = pair[1].parse::<PerUser>()?.check_databases(call.node.engine.usable_databases());
         checked.map_err(|reason| SetError::Refused { name: pair[0].clone(), reason }.to_string())?;
     }

@@ -29,7 +29,7 @@ const GENERAL: &[(&str, &str)] = &[
 /// Absent without a Memcached port.
 pub(super) fn section(page: &mut Page, source: &Source<'_>) {
     let node = source.node;
-    if !node.config.settings().service.memcached.is_enabled() {
+    if !node.config.settings().memcached.is_enabled() {
         return;
     }
     page.section("Memcached");
@@ -75,7 +75,7 @@ fn general(node: &Node) -> Vec<(&'static str, String)> {
 
 fn settings(node: &Node) -> Vec<(&'static str, String)> {
     let settings = node.config.settings();
-    let memcached = settings.service.memcached;
+    let memcached = &settings.memcached;
     let info = Fields::read(node, None);
     let fixed = |text: &str| text.to_owned();
     vec![
@@ -83,7 +83,7 @@ fn settings(node: &Node) -> Vec<(&'static str, String)> {
         ("maxconns", settings.maxclients.to_string()),
         ("tcpport", memcached.port.to_string()),
         ("udpport", fixed("0")),
-        ("evictions", fixed(if settings.service.evicts { "on" } else { "off" })),
+        ("evictions", fixed(if settings.evicts { "on" } else { "off" })),
         ("num_threads", settings.io_threads.to_string()),
         ("domain_socket", fixed("NULL")),
         ("flush_enabled", fixed("yes")),
@@ -91,7 +91,7 @@ fn settings(node: &Node) -> Vec<(&'static str, String)> {
         ("tcp_backlog", settings.tcp_backlog.to_string()),
         ("binding_protocol", fixed("auto-negotiate")),
         ("item_size_max", memcached.max_item_size.to_string()),
-        ("idle_timeout", node.config.value("timeout")),
+        ("idle_timeout", settings.timeout.to_string()),
         ("lru_crawler", fixed("no")),
         ("ssl_enabled", fixed(if memcached.tls_port != 0 { "yes" } else { "no" })),
     ]

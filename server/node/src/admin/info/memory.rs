@@ -57,7 +57,7 @@ pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     page.bytes("lua_memory_limit", settings.lua_memory_limit as u64);
     page.bytes("maxmemory", settings.maxmemory);
     page.field("maxmemory_policy", &settings.maxmemory_policy);
-    page.field("eviction_enabled", u8::from(settings.service.evicts));
+    page.field("eviction_enabled", u8::from(settings.evicts));
     process(page, settings.maxmemory, used, resident);
     for (ratio, whole, part) in [
         ("allocator_frag", heap, used),

@@ -33,7 +33,7 @@ pub(super) fn server(page: &mut Page, source: &Source<'_>) {
     let file = source.node.config.file().map(|path| path.display().to_string()).unwrap_or_default();
     page.section("Server");
     page.fields(&[
-        ("redis_version", &settings.service.redis_version),
+        ("redis_version", &settings.redis_version),
         ("nuthatch_version", &env!("CARGO_PKG_VERSION")),
         ("nuthatch_build", &crate::sys::BUILD),
         ("redis_git_sha1", &"00000000"),
@@ -47,7 +47,7 @@ pub(super) fn server(page: &mut Page, source: &Source<'_>) {
         ("monotonic_clock", &"POSIX clock_gettime"),
         ("multiplexing_api", &"epoll"),
         ("process_id", &std::process::id()),
-        ("process_supervised", &Supervisor::detect(settings.service.supervised).name()),
+        ("process_supervised", &Supervisor::detect(settings.supervised).name()),
         ("run_id", &source.node.run_id),
         ("tcp_port", &settings.client_port(false)),
         ("server_time_usec", &now.as_micros()),
@@ -60,7 +60,7 @@ pub(super) fn server(page: &mut Page, source: &Source<'_>) {
         ("config_file", &file),
         ("io_threads_active", &u8::from(settings.io_threads > 1)),
         ("availability_zone", &settings.cluster.zone),
-        ("machine", &source.node.config.value(nuthatch_cluster::placement::MACHINE)),
+        ("machine", &settings.cluster.machine.as_deref().unwrap_or_default()),
     ]);
     let binds = settings.bind.join(",bind=");
     let tcp = |name: &str, port: u16| (port != 0).then(|| format!("name={name},bind={binds},port={port}"));
@@ -70,10 +70,10 @@ pub(super) fn server(page: &mut Page, source: &Source<'_>) {
     {
         listener.iter().for_each(|listener| page.field(&format!("listener{index}"), listener));
     }
-    for (option, port, _) in settings.service.ports() {
+    for (option, port, _) in settings.ports() {
         page.field(&option.replace('-', "_"), port);
     }
-    if settings.service.sentinel.port != 0 || settings.service.sentinel.tls_port != 0 {
+    if settings.sentinel.port != 0 || settings.sentinel.tls_port != 0 {
         page.field("sentinel_master_name", crate::ops::sentinel::master_name(source.node));
     }
 }
@@ -138,7 +138,7 @@ pub(super) fn clients(page: &mut Page, source: &Source<'_>) {
         page.field("total_watched_keys", if watching > 0 { source.report.watched_keys() } else { 0 });
     }
     // Tools take these fields on a server without a cluster for the sign of a proxy port.
-    if source.node.in_cluster() && source.node.config.settings().service.ports().next().is_some() {
+    if source.node.in_cluster() && source.node.config.settings().ports().next().is_some() {
         page.field("data_port_clients", source.node.clients.count_at(ListenerKind::Data));
         page.field("sentinel_port_clients", source.node.clients.count_at(ListenerKind::Sentinel));
         page.field("proxy_port_clients", source.node.clients.count_at(ListenerKind::Proxy));
@@ -209,8 +209,7 @@ fn migrations(page: &mut Page, topology: &Topology, notes: &Migrations) {
 pub(super) fn keyspace(page: &mut Page, source: &Source<'_>) {
     page.section("Keyspace");
     // Parsers written for Redis 7.2 may expect exactly three parts.
-    let has_subexpiry =
-        source.may_lock && source.node.config.settings().service.redis_version != REDIS_VERSION;
+    let has_subexpiry = source.may_lock && source.node.config.settings().redis_version != REDIS_VERSION;
     for (db, stats) in source.databases().iter().enumerate() {
         if stats.keys > 0 {
             let (keys, expires, ttl) = (stats.keys, stats.expires, stats.avg_ttl);

@@ -97,5 +97,5 @@ pub(crate) fn is_for_discovery(spec: &CommandSpec) -> bool {
 
 /// Whether the client may run the commands for discovery without logging in.
 pub(crate) fn waives_login(node: &Node, session: &Session) -> bool {
-    session.client.is_sentinel() && !node.config.settings().service.sentinel.require_auth
+    session.client.is_sentinel() && !node.config.settings().sentinel.require_auth
 }

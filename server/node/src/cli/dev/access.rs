@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nuthatch_client::Builder;
-use nuthatch_config::{Config, MemoryLimit, Program, Request, SystemMemory};
+use nuthatch_config::{Config, MemoryLimit, Program, Request, SystemMemory, option};
 use nuthatch_tls::{Connector, authority};
 use parking_lot::Mutex;
 
@@ -60,20 +60,19 @@ impl Access {
         if let Request::Run(config) = Config::from_arguments(Program::Server, &words)? {
             let settings = config.settings();
             access.password.clone_from(&settings.requirepass);
-            access.bind = config.configured_value("bind");
+            access.bind = config.configured_value(option!("bind"));
             access.replicas = settings.cluster.replicas;
-            access.rebalances = settings.cluster.auto_rebalance != Some(false);
+            access.rebalances = settings.replication.auto_rebalance != Some(false);
             access.is_single = !config.is_sharded();
-            if config.memory_rules().process().limit == MemoryLimit::Auto {
+            if settings.memory_limit == MemoryLimit::Auto {
                 access.container = MemoryLimit::Auto.bytes(SystemMemory::read()).map(Container);
             }
-            let own = |wanted: &str| {
-                settings.service.ports().find_map(|(name, port, _)| name.ends_with(wanted).then_some(port))
-            };
-            access.proxy = own("proxy-port");
-            access.memcached = own("memcached-port");
-            access.master_name = (own("sentinel-port") == Some(access.sentinel_port(port)))
-                .then(|| config.value("sentinel-master-name"));
+            let own = |ports: [u16; 2]| ports.into_iter().find(|&port| port != 0);
+            access.proxy = own([settings.proxy.port, settings.proxy.tls_port]);
+            access.memcached = own([settings.memcached.port, settings.memcached.tls_port]);
+            let sentinel = own([settings.sentinel.port, settings.sentinel.tls_port]);
+            access.master_name =
+                (sentinel == Some(access.sentinel_port(port))).then(|| settings.sentinel.master_name.clone());
             let scheme = if settings.tls.http { "https" } else { "http" };
             access.console =
                 (settings.http_port != 0).then(|| format!("{scheme}://127.0.0.1:{}/", settings.http_port));

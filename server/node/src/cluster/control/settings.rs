@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use nuthatch_cluster::mutation::Mutation;
-use nuthatch_cluster::placement::MACHINE;
 use nuthatch_cluster::topology::{ClusterVersion, Ports, Profile};
 use nuthatch_config::{Config, Settings};
 use nuthatch_engine::Engine;
@@ -44,11 +43,12 @@ pub(crate) fn cluster_announce(settings: &Settings) -> Announce {
 fn announced_tls_port(settings: &Settings) -> Option<NonZeroU16> {
     let listening = NonZeroU16::new(settings.tls.port)?;
     let general = NonZeroU16::new(settings.cluster.announce_port).filter(|_| settings.port == 0);
-    Some(NonZeroU16::new(settings.tls.announce_port).or(general).unwrap_or(listening))
+    Some(NonZeroU16::new(settings.cluster.announce_tls_port).or(general).unwrap_or(listening))
 }
 
 fn announced_ports(settings: &Settings) -> Ports {
-    let (sentinel, proxy, mut ports) = (settings.service.sentinel, settings.service.proxy, Ports::default());
+    let Settings { sentinel, proxy, .. } = settings;
+    let mut ports = Ports::default();
     let announced =
         |port, instead| NonZeroU16::new(port).map(|port| NonZeroU16::new(instead).unwrap_or(port));
     ports.sentinel = announced(sentinel.port, sentinel.announce_port);
@@ -64,17 +64,17 @@ pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
         node_timeout: Duration::from_millis(settings.cluster.node_timeout),
         require_full_coverage: settings.cluster.require_full_coverage,
         witness: settings.cluster.witness,
-        auto_rebalance: settings.cluster.auto_rebalance,
+        auto_rebalance: settings.replication.auto_rebalance,
         backlog: usize::try_from(settings.replication.backlog).unwrap_or(usize::MAX),
         replica_max_lag: settings.replication.replica_max_lag,
         migration_max_latency: settings.replication.migration_max_latency,
         copy_max_rate: settings.replication.copy_max_rate,
         migration_max_rate: settings.replication.migration_max_rate,
         memory_limit: memory::limit_for_slots(settings),
-        migration_evicts: settings.service.evicts && settings.replication.migration_evicts,
+        migration_evicts: settings.evicts && settings.replication.migration_evicts,
         writes_when_cut_off: settings.replication.writes_when_cut_off || is_broken(Mutation::CutOffWrites),
         restart_empty: settings.replication.restart_empty,
-        policy: settings.replication.policy,
+        policy: settings.replication.policy(),
     }
 }
 
@@ -91,9 +91,9 @@ pub(crate) fn member_options(config: &Config) -> MemberOptions {
             tls_port: announced_tls_port(settings),
         },
         ports: announced_ports(settings),
-        machine: Some(config.value(MACHINE)).filter(|name| !name.is_empty()),
+        machine: cluster.machine.clone(),
         replicas: cluster.replicas,
-        is_proxy_only: settings.service.proxy.only,
+        is_proxy_only: settings.proxy.only,
         max_version: max_version(cluster.max_version),
     }
 }
@@ -128,7 +128,7 @@ pub(crate) fn control_options(
         directory: settings.dir.clone(),
         sockets,
         announce: cluster_announce(settings),
-        source: cluster.source,
+        source: settings.source_address,
         secret: auth.secret.clone(),
         auth,
         tls: Arc::clone(tls),

@@ -27,7 +27,7 @@ pub(in crate::dispatch) fn slot(
     let node = &env.thread.node;
     let is_admitted =
         session.auth.authenticated() && !session.client.is_restricted() && !node.effects.is_closed();
-    let is_unordered = !round.is_ordered && !settings.service.proxy.strict_order;
+    let is_unordered = !round.is_ordered && !settings.proxy.strict_order;
     let is_alone = session.multi.queue.is_none() && !session.caching;
     if !(command.spec.has_one_key() && is_admitted && is_unordered && is_alone && has_capacity(round)) {
         return None;

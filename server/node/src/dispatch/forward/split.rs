@@ -39,7 +39,7 @@ pub(in crate::dispatch) fn admit_to_queue(
     settings: &Settings,
     command: Command<'_>,
 ) -> Result<Slot, Refusal> {
-    let may_split = session.proxy.is_some() && settings.service.proxy.split_transactions;
+    let may_split = session.proxy.is_some() && settings.proxy.split_transactions;
     let queue = session.multi.queue.as_mut().filter(|_| may_split).ok_or(Redirect::CrossSlot)?;
     check(command)?;
     queue.has_cross_slot_command = true;

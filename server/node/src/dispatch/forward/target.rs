@@ -123,7 +123,7 @@ fn of_transaction(
     }
     let db = super::selected(&queue.commands, thread.node.engine.databases());
     let is_plain = !is_watched && db.is_none();
-    if is_plain && queue.slot().is_err() && settings.service.proxy.split_transactions {
+    if is_plain && queue.slot().is_err() && settings.proxy.split_transactions {
         return Ok(Target::Split);
     }
     let slot = with_watch(session, queue.slot()?.map(|(slot, _)| slot))?.unwrap_or(FIRST_SLOT);

@@ -56,8 +56,10 @@ impl Feed {
     }
 
     /// Frees a primary's backlog after `ttl` seconds without replicas, unless that is 0. To be called each second.
-    pub(crate) fn expire_backlog(&self, engine: &Engine, ttl: impl FnOnce() -> u64) {
-        let Some(ttl) = self.is_on().then(ttl) else { return };
+    pub(crate) fn expire_backlog(&self, engine: &Engine, ttl: u64) {
+        if !self.is_on() {
+            return;
+        }
         let mut stream = self.stream.lock();
         stream.idle_seconds = if stream.followers.is_empty() { stream.idle_seconds + 1 } else { 0 };
         if ttl > 0 && stream.idle_seconds > ttl && !self.is_relaying() {

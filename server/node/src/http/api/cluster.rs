@@ -34,7 +34,7 @@ pub(super) fn describe(node: &Node, answers: &Answers, standby: Option<Value>) -
         Some(cluster) => clustered(cluster, &reports),
         None => standalone(node, answers, &reports),
     };
-    let sentinel = node.config.settings().service.sentinel;
+    let sentinel = &node.config.settings().sentinel;
     body["sentinel_master_name"] =
         (sentinel.port != 0 || sentinel.tls_port != 0).then(|| master_name(node)).into();
     body["standby"] = standby.into();

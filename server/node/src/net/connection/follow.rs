@@ -61,7 +61,7 @@ impl Connection<'_> {
         }
         let is_diskless = introduction.eof
             && !introduction.without_keys
-            && node.config.value("repl-diskless-sync") == "yes";
+            && node.config.settings().replication.diskless_sync;
         self.sync_fully(&follower, is_diskless).await?;
         // The node may have become a replica after it was asked, and before there was a follower to be sent away.
         if !introduction.rdb_only && (node.engine.is_passive() || node.engine.is_frozen()) {

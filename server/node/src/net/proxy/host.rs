@@ -139,16 +139,16 @@ impl Host for Entry {
 
     fn policy(&self) -> Policy {
         let timeout_ms = if self.links.is_stranded() { 0 } else { self.links.timeout().as_millis() as u64 };
-        let service = self.links.thread.node.config.settings().service;
+        let settings = self.links.thread.node.config.settings();
         let read_timeout_ms = match self.client.listener.is_memcached() {
-            true => timeout_ms.min(service.memcached.read_timeout.as_millis() as u64),
+            true => timeout_ms.min(settings.memcached.read_timeout.as_millis() as u64),
             false => timeout_ms,
         };
         Policy {
             timeout_ms,
             read_timeout_ms,
             abandons_reads: self.client.listener.is_memcached(),
-            resends: service.proxy.resends,
+            resends: settings.proxy.resends,
         }
     }
 

@@ -80,7 +80,7 @@ impl Links {
         let links =
             Rc::new(Self { thread: Rc::clone(thread), cluster, index, serve, silent: RefCell::default() });
         spawn_local(Rc::clone(&links).accept());
-        if index == 0 && thread.node.config.settings().service.forwarding_ports() != [0; 4] {
+        if index == 0 && thread.node.config.settings().forwarding_ports() != [0; 4] {
             spawn_local(outages::watch(Rc::clone(&links)));
         }
         Some(links)
@@ -165,7 +165,7 @@ impl Links {
             .timings()
             .lease_ms
             .saturating_sub(Timings::default().lease_ms);
-        self.thread.node.config.settings().service.proxy.timeout + Duration::from_millis(longer)
+        self.thread.node.config.settings().proxy.timeout + Duration::from_millis(longer)
     }
 
     /// Whether this node has no cluster and is not about to get one, as after its removal.

@@ -21,7 +21,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Turns the Memcached reads of a hung primary into misses, well before its link ends.
 pub(super) fn note_silence(links: &Links, peer: NodeId, silence: Duration) {
     let node = &links.thread.node;
-    let memcached = node.config.settings().service.memcached;
+    let memcached = &node.config.settings().memcached;
     let timeout = memcached.read_timeout.min(links.timeout());
     if !memcached.is_enabled() || silence < timeout {
         return;

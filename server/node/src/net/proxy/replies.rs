@@ -122,7 +122,7 @@ impl Driver<'_, '_> {
             let start = replies.ready.len();
             write(&self.channels.kept, &mut ReplyWriter::new(&mut replies.ready, self.session.protocol()));
             if is_uncertain(&replies.ready[start..])
-                && self.thread.node.config.settings().service.proxy.closes_if_uncertain
+                && self.thread.node.config.settings().proxy.closes_if_uncertain
                 && !self.session.client.listener.is_memcached()
             {
                 replies.close_at.get_or_insert(start);

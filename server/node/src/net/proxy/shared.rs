@@ -7,7 +7,7 @@ use nuthatch_acl::DEFAULT_USER;
 use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
 use nuthatch_cluster::forwarding::replies::elements;
 use nuthatch_cluster::forwarding::retry::Attempt;
-use nuthatch_config::Config;
+use nuthatch_config::{Config, option};
 use nuthatch_proto::command_table::{Merge, Targets};
 use nuthatch_proto::resp::encode_request;
 
@@ -105,7 +105,7 @@ impl Driver<'_, '_> {
         for (_, command) in commands {
             changes.add(command.spec, command.args.as_args());
         }
-        let definitions = if changes.options.contains_key("requirepass") {
+        let definitions = if changes.options.contains_key(option!("requirepass").name) {
             self.channels.host.links.user_definitions(self.session, DEFAULT_USER.as_bytes()).await
         } else {
             Vec::new()

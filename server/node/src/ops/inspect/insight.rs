@@ -46,7 +46,7 @@ pub(super) fn name_bytes(node: &Node) -> usize {
 
 /// The policy to simulate, or the reason why there is none.
 fn eviction(node: &Node) -> Result<Eviction, &'static str> {
-    let rules = node.config.memory_rules();
+    let rules = &node.config.settings().memory;
     if !rules.databases.is_empty() {
         return Err("database-rules");
     }

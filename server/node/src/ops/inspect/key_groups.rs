@@ -48,7 +48,8 @@ pub(super) struct KeyGroups {
 }
 
 fn options(node: &Node) -> Option<Vec<String>> {
-    node.config.settings().key_sampling.then(|| node.config.memory_rules().key_groups().to_vec())
+    let settings = node.config.settings();
+    settings.key_sampling.then(|| settings.key_groups.clone())
 }
 
 fn learn(node: &Node) -> Patterns {
