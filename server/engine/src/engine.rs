@@ -402,7 +402,7 @@ impl Engine {
         cx.sink.part();
         self.tell_observer(|observer| observer.all_changed());
         for slot in self.occupied(0, 0).take_while(|_| databases.contains(&0)) {
-            let data = self.slot(Place { db: 0, slot }).lock();
+            let data = self.slot(Place { db: 0, slot }).force_lock();
             if data.len() == 0 {
                 self.hash.occupied.forget(slot);
             }
@@ -419,7 +419,7 @@ impl Engine {
     /// is left to the caller, unless a running snapshot still needs them.
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
         let place = Place { db, slot };
-        let removed = flush_locked(cx, self, place, self.existing_slot(place)?.lock())?;
+        let removed = flush_locked(cx, self, place, self.existing_slot(place)?.force_lock())?;
         // The simulation has left out a closed slot since it closed.
         if self.is_open(slot) {
             self.hash.trace.note_bulk_change();

@@ -23,7 +23,7 @@ use crate::engine::report::Report;
 use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
-use crate::store::mark::{Cause, Conflict};
+use crate::store::mark::{Cause, Conflict, Respect};
 use crate::store::slot::{Gate, Place, SlotRef};
 use crate::store::touched::TouchedKey;
 
@@ -43,7 +43,8 @@ impl Engine {
         };
         let empty = places.iter().map(|&place| self.databases.stand_in(place));
         let Some(empty) = empty.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
-        let guards = places.iter().zip(&empty).map(|(&place, slot)| (place, SlotRef::fixed(slot).lock()));
+        let guards =
+            places.iter().zip(&empty).map(|(&place, slot)| (place, SlotRef::fixed(slot).force_lock()));
         let guards = SmallVec::<[_; 4]>::from_iter(guards);
         if guards.iter().any(|(_, guard)| guard.gate == Gate::Shut) {
             return false;
@@ -66,8 +67,9 @@ impl Engine {
         places: &[Place],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), Refused> {
-        let mut slots =
-            self.lock_available(cx, places, |on_busy| self.lock_with_destinations(db, places, on_busy))?;
+        let locked = self.lock_with_destinations(db, places, cx.on_busy, self.all_but(cx.holder));
+        let mut slots = locked.map_err(|conflict| cx.refuse(conflict))?;
+        slots.check_gates(places)?;
         if places.len() > 1 {
             slots.note_reads(cx);
         }
@@ -105,7 +107,7 @@ impl Engine {
                 return Ok(());
             }
             None => {
-                let Some(guard) = self.slot(first).lock_or(cx.on_busy) else {
+                let Some(guard) = self.slot(first).lock(cx.on_busy, Respect::Nobody) else {
                     return Err(cx.refuse(Conflict(Cause::Slot(first))));
                 };
                 if guard.gate == Gate::Shut {
@@ -118,7 +120,9 @@ impl Engine {
                 LockedSlots::one(self, db, slot, guard)
             }
             Some(places) => {
-                let slots = self.lock_available(cx, &places, |on_busy| self.lock(db, &places, on_busy))?;
+                let locked = self.lock(db, &places, cx.on_busy, self.all_but(cx.holder));
+                let slots = locked.map_err(|conflict| cx.refuse(conflict))?;
+                slots.check_gates(&places)?;
                 if slots.is_attended() || self.is_followed() {
                     drop(slots);
                     return self.execute_attended(cx, db, command, args, &places, reply);

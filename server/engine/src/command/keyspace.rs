@@ -19,7 +19,7 @@ use crate::engine::Engine;
 use crate::engine::report::Report;
 use crate::store::context::Context;
 use crate::store::entry::{Entry, ValueRef};
-use crate::store::mark::{Conflict, OnBusy};
+use crate::store::mark::{Cause, Conflict, OnBusy};
 use crate::store::slot::{Gate, Place};
 use crate::store::table::CURSOR_BITS;
 use crate::value::Item;
@@ -124,7 +124,9 @@ impl KeysProgress {
         let Some(slot) = next.filter(|_| !reply.is_cut()) else { return Ok(false) };
         let data = match cx.on_busy {
             OnBusy::Defer if engine.is_open(slot) => {
-                Some(engine.lock_slot(cx.holder, cx.on_busy, Place { db, slot })?)
+                let place = Place { db, slot };
+                let locked = engine.slot(place).lock(cx.on_busy, engine.all_but(cx.holder));
+                Some(locked.ok_or(Conflict(Cause::Slot(place)))?)
             }
             OnBusy::Defer | OnBusy::Wait => engine.open_slot(db, slot),
         };

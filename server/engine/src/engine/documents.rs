@@ -12,7 +12,7 @@ use crate::base::json_dialect::JsonDialect;
 use crate::base::work;
 use crate::store::context::Context;
 use crate::store::entry::{Decoded, Entry};
-use crate::store::mark::{Conflict, Holder, OnBusy};
+use crate::store::mark::{Cause, Conflict, Holder, OnBusy, Respect};
 use crate::store::slot::{Hashed, Place};
 use crate::value::json::{self, Budget, Path, Value};
 use crate::value::module::{ModuleType, Variant};
@@ -84,7 +84,9 @@ impl<'a> Documents<'a> {
     /// Counts a key as used, for eviction.
     pub fn note_use(&self, cx: &mut Context<'_>, key: &[u8]) {
         let place = Place { db: self.db, slot: Slot::of_key(key) };
-        if let Some(mut slot) = self.engine.existing_slot(place).and_then(|slot| slot.lock_or(self.on_busy)) {
+        if let Some(mut slot) =
+            self.engine.existing_slot(place).and_then(|slot| slot.lock(self.on_busy, Respect::Nobody))
+        {
             slot.note_use(cx, self.hashed(key), place);
         }
     }
@@ -94,8 +96,9 @@ impl<'a> Documents<'a> {
     }
 
     fn lock(&self, slot: Slot) -> Result<Guard<'a>, Halt> {
-        self.engine.lock_slot(self.holder, self.on_busy, Place { db: self.db, slot }).map_err(|conflict| {
-            self.conflict.set(Some(conflict));
+        let place = Place { db: self.db, slot };
+        self.engine.slot(place).lock(self.on_busy, self.engine.all_but(self.holder)).ok_or_else(|| {
+            self.conflict.set(Some(Conflict(Cause::Slot(place))));
             Halt::Reserved
         })
     }

@@ -160,7 +160,7 @@ impl Engine {
     fn set_index_hooks(&self, db: usize, is_on: bool) {
         self.databases.set_has_indexes(db, is_on);
         for (_, slot) in self.existing_in(db, 0) {
-            slot.lock().hooks.set(Hooks::INDEXES, is_on);
+            slot.force_lock().hooks.set(Hooks::INDEXES, is_on);
         }
     }
 

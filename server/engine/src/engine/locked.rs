@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
 use crate::base::notice::Classes;
-use crate::engine::Engine;
+use crate::engine::{Engine, Refused};
 use crate::format::rdb::Value;
 use crate::store::account::Event;
 use crate::store::attention::Attention;
@@ -276,6 +276,13 @@ impl<'a> LockedSlots<'a> {
             Held::Many(guards) => index_of(guards, place).map(|index| guards[index].1.gate),
         };
         gate != Some(Gate::Open)
+    }
+
+    /// Fails if the gate of one of these places is shut.
+    #[inline]
+    pub(crate) fn check_gates<'p>(&self, places: impl IntoIterator<Item = &'p Place>) -> Result<(), Refused> {
+        let shut = places.into_iter().find(|&&place| self.is_shut(place));
+        shut.map_or(Ok(()), |shut| Err(Refused { slot: shut.slot }))
     }
 
     /// The engine that the slots are of.

@@ -6,11 +6,11 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::engine::locked::{Guard, LockedSlots};
+use crate::engine::locked::LockedSlots;
 use crate::engine::{Engine, Refused};
 use crate::store::attention::Attention;
 use crate::store::context::Context;
-use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark, OnBusy};
+use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark, OnBusy, Respect};
 use crate::store::slot::{Place, SlotRef};
 
 /// Removes a client from a slot's watchers or waiters.
@@ -33,19 +33,30 @@ pub(crate) struct Reservations {
 pub(crate) struct ScriptLock(pub(crate) Mutex<Mark>);
 
 impl Engine {
-    /// Locks places that are in ascending order, each once.
+    /// Locks places that are in ascending order, each once. It holds none of them while it spins for a script, which may need them.
     pub(crate) fn lock(
         &self,
         db: usize,
         places: &[Place],
         on_busy: OnBusy,
+        mut respect: Respect,
     ) -> Result<LockedSlots<'_>, Conflict> {
         debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
-        let mut guards = SmallVec::with_capacity(places.len());
-        for &place in places {
-            guards.push((place, self.slot(place).lock_or(on_busy).ok_or(Conflict(Cause::Slot(place)))?));
+        loop {
+            let mut guards = SmallVec::<[_; 4]>::with_capacity(places.len());
+            for &place in places {
+                let guard = self.slot(place).lock(on_busy, Respect::Nobody);
+                guards.push((place, guard.ok_or(Conflict(Cause::Slot(place)))?));
+            }
+            if let Respect::AllBut(own, backoff) = &mut respect
+                && let Some(&(place, _)) = guards.iter().find(|(_, slot)| slot.mark.excludes(*own))
+            {
+                drop(guards);
+                backoff.spin().ok_or(Conflict(Cause::Slot(place)))?;
+            } else {
+                return Ok(LockedSlots::many(self, db, guards));
+            }
         }
-        Ok(LockedSlots::many(self, db, guards))
     }
 
     /// Locks places, and with them those that clients who wait there want to move elements to.
@@ -54,10 +65,11 @@ impl Engine {
         db: usize,
         places: &[Place],
         on_busy: OnBusy,
+        respect: Respect,
     ) -> Result<LockedSlots<'_>, Conflict> {
         let mut places = SmallVec::<[Place; 8]>::from_slice(places);
         loop {
-            let slots = self.lock(db, &places, on_busy)?;
+            let slots = self.lock(db, &places, on_busy, respect)?;
             let known = places.len();
             places.extend(slots.destinations());
             places.sort_unstable();
@@ -99,7 +111,7 @@ impl Engine {
 
     /// Removes a client from a slot's watchers or waiters, later if the slot is busy. Until then it only takes memory.
     pub(crate) fn clean_up(&self, place: Place, cleanup: impl FnOnce(&mut Attention) + Send + 'static) {
-        match self.slot(place).lock_unless_busy() {
+        match self.slot(place).lock(OnBusy::Defer, Respect::Nobody) {
             Some(mut slot) => slot.attend_less(cleanup),
             None => self.reservations.cleanups.lock().push((place, Box::new(cleanup))),
         }
@@ -107,58 +119,12 @@ impl Engine {
 
     pub(crate) fn retry_cleanups(&self) {
         let Some(mut cleanups) = self.reservations.cleanups.try_lock() else { return };
-        while let Some(mut slot) = cleanups.last().and_then(|(place, _)| self.slot(*place).lock_unless_busy())
+        while let Some(mut slot) =
+            cleanups.last().and_then(|(place, _)| self.slot(*place).lock(OnBusy::Defer, Respect::Nobody))
             && let Some((_, cleanup)) = cleanups.pop()
         {
             slot.attend_less(cleanup);
         }
-    }
-
-    /// Locks the places of a command, unless a gate is shut, or one is reserved or busy. The context tells which it was.
-    pub(crate) fn lock_available<'e>(
-        &'e self,
-        cx: &mut Context<'_>,
-        places: &[Place],
-        lock: impl Fn(OnBusy) -> Result<LockedSlots<'e>, Conflict>,
-    ) -> Result<LockedSlots<'e>, Refused> {
-        let slots = self
-            .lock_unless_reserved(cx.holder, || lock(cx.on_busy))
-            .map_err(|conflict| cx.refuse(conflict))?;
-        match places.iter().find(|&&place| slots.is_shut(place)) {
-            Some(shut) => Err(Refused { slot: shut.slot }),
-            None => Ok(slots),
-        }
-    }
-
-    pub(crate) fn lock_unless_reserved<'e>(
-        &'e self,
-        own: Holder,
-        lock: impl Fn() -> Result<LockedSlots<'e>, Conflict>,
-    ) -> Result<LockedSlots<'e>, Conflict> {
-        let mut backoff = self.backoff();
-        loop {
-            let slots = lock()?;
-            let Some((place, _)) = slots.each().find(|(_, slot)| slot.mark.excludes(own)) else {
-                return Ok(slots);
-            };
-            drop(slots);
-            backoff.spin().ok_or(Conflict(Cause::Slot(place)))?;
-        }
-    }
-
-    pub(crate) fn lock_slot_unless_reserved(&self, own: Holder, place: Place) -> Result<Guard<'_>, Conflict> {
-        self.lock_slot(own, OnBusy::Wait, place)
-    }
-
-    pub(crate) fn lock_slot(
-        &self,
-        own: Holder,
-        on_busy: OnBusy,
-        place: Place,
-    ) -> Result<Guard<'_>, Conflict> {
-        self.slot(place)
-            .lock_unless_reserved(own, on_busy, self.backoff())
-            .ok_or(Conflict(Cause::Slot(place)))
     }
 
     /// Repeats an attempt until no script is in its way. Not for threads that serve clients: the script may be their own.
@@ -171,9 +137,10 @@ impl Engine {
         }
     }
 
-    /// Locks a slot, and waits as [`Self::outwait_scripts`] does while it is reserved.
-    pub(crate) fn lock_when_free(&self, place: Place) -> Guard<'_> {
-        self.outwait_scripts(|| self.lock_slot_unless_reserved(Holder::NONE, place).ok())
+    /// What a command respects that runs as `own`.
+    #[inline]
+    pub(crate) fn all_but(&self, own: Holder) -> Respect {
+        Respect::AllBut(own, self.backoff())
     }
 
     /// Spinning pays only while the holder runs on another core.
@@ -228,7 +195,7 @@ mod tests {
         let mut watching = engine.watching();
         engine.watch(&mut cx, &mut watching, 0, place.slot, b"{busy}watched").unwrap();
 
-        let slow_command = engine.slot(place).lock();
+        let slow_command = engine.slot(place).force_lock();
         assert!(engine.is_in_conflict(conflict) && engine.serves(place.slot));
         let report = engine.report(OnBusy::Defer);
         report.database_stats(0, cx.now);
@@ -253,6 +220,6 @@ mod tests {
     #[should_panic(expected = "ascending order")]
     fn slot_locks_out_of_order_are_caught() {
         let places = [1, 0].map(|db| Place { db, slot: Slot::of_key(b"a") });
-        let _ = Bench::new().engine.lock(0, &places, OnBusy::Wait);
+        let _ = Bench::new().engine.lock(0, &places, OnBusy::Wait, Respect::Nobody);
     }
 }

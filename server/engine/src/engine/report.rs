@@ -3,13 +3,14 @@
 //! A report that may be deferred leaves out a busy slot and keeps the conflict. Its caller discards the figures, and repeats it later.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
 use crate::engine::locked::Guard;
 use crate::engine::{DatabaseStats, Engine};
-use crate::store::mark::{Cause, Conflict, OnBusy};
+use crate::store::mark::{Cause, Conflict, OnBusy, Respect};
 use crate::store::slot::{Gate, Place};
 
 /// See the module. Its figures are those of the [`Engine`] methods with the same names.
@@ -36,9 +37,9 @@ impl<'e> Report<'e> {
     pub(crate) fn lock(&self, place: Place) -> Option<Guard<'e>> {
         let cell = self.engine.existing_slot(place)?;
         if self.check().is_err() {
-            return cell.try_lock();
+            return cell.lock(Duration::ZERO, Respect::ALL);
         }
-        let slot = cell.lock_or(self.on_busy);
+        let slot = cell.lock(self.on_busy, Respect::Nobody);
         if slot.is_none() {
             self.conflict.set(Some(Conflict(Cause::Slot(place))));
         }

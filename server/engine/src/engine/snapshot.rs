@@ -377,7 +377,9 @@ impl Engine {
         for db in self.used_databases() {
             let mut size = Size { db, keys: 0, expires: 0 };
             for slot in self.occupied(db, 0).filter(|&slot| wanted(slot)) {
-                let Some(data) = self.existing_slot(Place { db, slot }).map(SlotRef::lock) else { continue };
+                let Some(data) = self.existing_slot(Place { db, slot }).map(SlotRef::force_lock) else {
+                    continue;
+                };
                 size.keys += data.len();
                 size.expires += data.expiring();
                 outline.expiring_hashes |= data.has_field_deadlines();
@@ -517,7 +519,7 @@ impl Engine {
         work: impl FnOnce(&mut Progress, &Source<'_>),
     ) -> bool {
         let _step = work::Step::begin("a snapshot");
-        let slot = self.slot(place).lock();
+        let slot = self.slot(place).force_lock();
         let is_left = snapshot.work_on(self.hash(), place, &slot, work);
         // Or this thread would have the lock again before a waiting one has woken.
         slot.unlock_fair();
@@ -535,7 +537,7 @@ impl Engine {
         self.note_followers();
         if let Some(snapshot) = ended {
             // Who copies one holds its lock, and has looked for a snapshot before.
-            self.existing_slots().for_each(|(_, slot)| drop(slot.lock()));
+            self.existing_slots().for_each(|(_, slot)| drop(slot.force_lock()));
             while snapshot.with_detached(|_, _| false) {}
         }
     }

@@ -20,7 +20,7 @@ use crate::command;
 use crate::engine::{Engine, Refused};
 use crate::execute::transaction::Transaction;
 use crate::store::context::Context;
-use crate::store::mark::{Cause, Conflict, Holder, Mark, OnBusy};
+use crate::store::mark::{Cause, Conflict, Holder, Mark, OnBusy, Respect};
 use crate::store::slot::{Gate, Place};
 use crate::store::touched::HeldBack;
 
@@ -134,17 +134,16 @@ impl Engine {
     ) -> Result<Result<(), Refused>, Conflict> {
         let on_busy = if reservation.may_wait() { OnBusy::Defer } else { OnBusy::Wait };
         if let [place] = *places {
-            let mut slot = self.slot(place).lock_or(on_busy).ok_or(Conflict(Cause::Slot(place)))?;
+            let mut slot =
+                self.slot(place).lock(on_busy, Respect::Nobody).ok_or(Conflict(Cause::Slot(place)))?;
             if slot.gate == Gate::Open && slot.mark.is_free() && !slot.is_attended() {
                 reservation.add(place, &mut slot.mark);
                 return Ok(Ok(()));
             }
         }
-        let mut slots = self
-            .lock_unless_reserved(reservation.holder, || self.lock_with_destinations(db, places, on_busy))?;
+        let mut slots = self.lock_with_destinations(db, places, on_busy, self.all_but(reservation.holder))?;
         slots.each_mut().for_each(|(place, slot)| reservation.add(place, &mut slot.mark));
-        let shut = places.iter().find(|&&place| slots.is_shut(place));
-        Ok(shut.map_or(Ok(()), |shut| Err(Refused { slot: shut.slot })))
+        Ok(slots.check_gates(places))
     }
 
     /// Reserves every slot of every database, for a command on whole databases. After a conflict it keeps what it has got.
@@ -156,8 +155,9 @@ impl Engine {
         let holder = reservation.holder;
         (reservation.extent, reservation.held.holder) = (Extent::Growing, holder);
         self.databases.defaults.set_holder(holder);
-        for (place, _pinned) in self.existing_slots() {
-            self.lock_slot_unless_reserved(holder, place)?.mark.take(holder);
+        for (place, slot) in self.existing_slots() {
+            let locked = slot.lock(OnBusy::Wait, self.all_but(holder));
+            locked.ok_or(Conflict(Cause::Slot(place)))?.mark.take(holder);
         }
         reservation.extent = Extent::All;
         Ok(())
@@ -177,7 +177,7 @@ impl Engine {
             self.release(cx, held);
         }
         let (holder, mut was_wanted) = (reservation.holder, false);
-        let mut free = |place| was_wanted |= self.slot(place).lock().mark.free(holder);
+        let mut free = |place| was_wanted |= self.slot(place).force_lock().mark.free(holder);
         if std::mem::replace(&mut reservation.extent, Extent::Listed) == Extent::Listed {
             reservation.places.iter().for_each(|place| cx.note_read(Some(place.slot)));
             reservation.places.iter().copied().for_each(free);
@@ -212,7 +212,7 @@ impl Engine {
         match cause {
             Cause::Slot(place) => self
                 .slot(place)
-                .lock_unless_busy()
+                .lock(OnBusy::Defer, Respect::Nobody)
                 .is_none_or(|mut slot| slot.mark.excludes(own) && slot.mark.want()),
             Cause::ScriptLock => self.reservations.script_lock.0.lock().want(),
             Cause::Suspended => self.has_suspended_scripts() || self.turns.has_slow_batch(),
@@ -314,7 +314,7 @@ mod tests {
         let mut script = engine.reservation();
         assert_eq!(engine.lock_scripts(&mut script), Ok(()));
         assert_eq!(reserve(engine, &mut script, "a"), Ok(()));
-        let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).lock();
+        let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).force_lock();
         let conflict = reserve(engine, &mut script, "a").expect_err("the slot is busy");
         assert!(engine.is_script_in_conflict(&script, conflict));
         drop(locked);

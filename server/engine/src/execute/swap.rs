@@ -64,8 +64,8 @@ impl Engine {
         for (db, loaded) in other.databases.used_from(0) {
             for slot in other.occupied(db, 0) {
                 let place = Place { db, slot };
-                let mut own = self.slot(place).lock();
-                own.swap((self.hash(), place), &mut other.slot(place).lock(), (other.hash(), place));
+                let mut own = self.slot(place).force_lock();
+                own.swap((self.hash(), place), &mut other.slot(place).force_lock(), (other.hash(), place));
                 own.touch_live(self.hash(), cx.now);
             }
             self.wheels(db).into_iter().for_each(|wheels| wheels.swap(&loaded.wheels));
@@ -127,7 +127,7 @@ impl Engine {
         loop {
             let places = databases.iter().flat_map(|&db| slots.iter().map(move |&slot| Place { db, slot }));
             let mut locked = SmallVec::<[_; 4]>::with_capacity(2 * slots.len());
-            locked.extend(places.map(|place| (place, self.slot(place).lock())));
+            locked.extend(places.map(|place| (place, self.slot(place).force_lock())));
             // A writer may have begun another slot, and locking has allocated whole groups of them.
             let known = slots.len();
             slots.extend(self.occupied_in(databases));

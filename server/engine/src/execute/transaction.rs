@@ -20,7 +20,7 @@ use crate::engine::{Engine, Refused};
 use crate::execute::watch::Watching;
 use crate::format::rdb::{self, Version};
 use crate::store::context::Context;
-use crate::store::mark::OnBusy;
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::Place;
 use crate::store::touched::{HeldBack, TouchedKey};
 
@@ -46,11 +46,9 @@ impl Engine {
         let watched = watching.into_iter().flat_map(Watching::places);
         let all: BTreeSet<Place> = places.0.iter().copied().chain(watched).collect();
         let all: Vec<Place> = all.into_iter().collect();
-        let mut slots =
-            self.lock_available(cx, &[], |on_busy| self.lock_with_destinations(0, &all, on_busy))?;
-        if let Some(shut) = places.0.iter().find(|&&place| slots.is_shut(place)) {
-            return Err(Refused { slot: shut.slot });
-        }
+        let locked = self.lock_with_destinations(0, &all, cx.on_busy, self.all_but(cx.holder));
+        let mut slots = locked.map_err(|conflict| cx.refuse(conflict))?;
+        slots.check_gates(&places.0)?;
         slots.note_reads(cx);
         if watching.is_some_and(|watching| has_changed(cx, &mut slots, watching)) {
             return Ok(None);
@@ -63,8 +61,9 @@ impl Engine {
         let mut keys = held.keys.into_inner();
         let places: BTreeSet<Place> = keys.iter().map(|touched| touched.place).collect();
         let places: Vec<Place> = places.into_iter().collect();
-        let mut slots =
-            self.lock_with_destinations(0, &places, OnBusy::Wait).expect("it waits for every lock");
+        let mut slots = self
+            .lock_with_destinations(0, &places, OnBusy::Wait, Respect::Nobody)
+            .expect("it waits for every lock");
         self.end_unit(cx);
         cx.touched.take_over(&mut keys);
         super::settle(cx, &mut slots);

@@ -26,7 +26,7 @@ use crate::engine::locked::{Guard, LockedSlots, typed};
 use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
-use crate::store::mark::OnBusy;
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::{Hashed, Place};
 use crate::store::waiter::{Demand, Mailbox, Outcome, Waiter};
 use crate::value::{Kind, List};
@@ -94,7 +94,7 @@ impl Engine {
     pub fn has_claimable(&self, wait: &Wait, now: Timestamp) -> bool {
         let Demand::Stream(reader) = &wait.waiter.demand else { return false };
         wait.keys.iter().any(|(place, key)| {
-            let Some(slot) = self.slot(*place).lock_unless_busy() else { return false };
+            let Some(slot) = self.slot(*place).lock(OnBusy::Defer, Respect::Nobody) else { return false };
             let entry = slot.get(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() });
             matches!(typed(entry.map(|entry| entry.value())), Ok(Some(stream)) if reader.has_answer(stream, key, now))
         })
@@ -167,7 +167,7 @@ impl Engine {
 
     /// The same for all who wait in a slot whose keys have come anew.
     pub(crate) fn serve_anew(&self, cx: &mut Context<'_>, slot: Slot) {
-        for (place, slot) in self.lock_everywhere(slot, || ()).0 {
+        for (place, slot) in self.force_lock_everywhere(slot, || ()).0 {
             self.serve_all_copied(cx, place, slot);
         }
     }
@@ -176,7 +176,7 @@ impl Engine {
     pub(crate) fn serve_all_anew(&self, cx: &mut Context<'_>) {
         for db in self.used_databases() {
             for place in self.occupied(db, 0).map(|slot| Place { db, slot }) {
-                self.serve_all_copied(cx, place, self.slot(place).lock());
+                self.serve_all_copied(cx, place, self.slot(place).force_lock());
             }
         }
     }
@@ -193,7 +193,7 @@ impl Engine {
     pub fn dismiss(&self, slot: Slot) {
         self.tell_observer(|observer| observer.slot_changed(slot));
         for (_, slot) in self.databases.everywhere(slot) {
-            slot.lock().attend_less(|attention| {
+            slot.force_lock().attend_less(|attention| {
                 for waiter in attention.dismiss() {
                     waiter.end(Outcome::Moved);
                 }
@@ -213,8 +213,9 @@ impl Engine {
     ) -> Result<Option<Wait>, Refused> {
         let first = Place { db, slot };
         let places = command::places(command, args, first, self).unwrap_or_else(|| smallvec![first]);
-        let mut slots =
-            self.lock_available(cx, &places, |on_busy| self.lock_with_destinations(db, &places, on_busy))?;
+        let locked = self.lock_with_destinations(db, &places, cx.on_busy, self.all_but(cx.holder));
+        let mut slots = locked.map_err(|conflict| cx.refuse(conflict))?;
+        slots.check_gates(&places)?;
         slots.note_reads(cx);
         let start = reply.mark();
         cx.touched.set_noting(slots.is_attended());

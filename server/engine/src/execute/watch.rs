@@ -15,6 +15,7 @@ use nuthatch_proto::slot::Slot;
 use crate::engine::{Engine, Refused};
 use crate::store::attention::Watcher;
 use crate::store::context::Context;
+use crate::store::mark::{Cause, Conflict};
 use crate::store::slot::{Gate, Hashed, Place};
 
 /// Whether a key that one client watches has changed, for others to look at.
@@ -101,7 +102,8 @@ impl Engine {
         if watching.watcher.has_seen_change() || !watching.keys.insert((place, key.into())) {
             return Ok(());
         }
-        let locked = self.lock_slot(cx.holder, cx.on_busy, place).map_err(|conflict| cx.refuse(conflict));
+        let locked = self.slot(place).lock(cx.on_busy, self.all_but(cx.holder));
+        let locked = locked.ok_or_else(|| cx.refuse(Conflict(Cause::Slot(place))));
         let open = locked.and_then(|data| (data.gate == Gate::Open).then_some(data).ok_or(Refused { slot }));
         let mut data = open.inspect_err(|_| _ = watching.keys.remove(&(place, key.into())))?;
         self.preserve_expired(place, &data, cx.now, key);
@@ -251,7 +253,7 @@ mod tests {
         assert_eq!((one.len(), one.bytes(), other.len()), (2, 2, 1));
         bench.engine.unwatch(one);
         let place = |key: &str| Place { db: 0, slot: Slot::of_key(key.as_bytes()) };
-        let attended = |bench: &Bench, key| bench.engine.slot(place(key)).lock().is_attended();
+        let attended = |bench: &Bench, key| bench.engine.slot(place(key)).force_lock().is_attended();
         assert!(attended(&bench, "a") && !attended(&bench, "b"));
         bench.check("SET a 1", "+OK");
         assert!(other.is_touched() && !attended(&bench, "a"));

@@ -11,7 +11,7 @@ use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::mark::{Backoff, Holder, OnBusy};
+use super::mark::{OnBusy, Respect};
 use super::occupied::set_bits;
 use super::slot::{Defaults, Gate, GateState, Place, SlotCell, SlotRef, Source, SparseSlots};
 use super::weights::CachedWeights;
@@ -156,10 +156,10 @@ impl Databases {
     /// A slot's gate. Waits for a slow command only while some gate is being set.
     pub(crate) fn gate(&self, slot: Slot) -> Gate {
         let place = Place { db: 0, slot };
-        match self.slot(place).lock_unless_busy() {
+        match self.slot(place).lock(OnBusy::Defer, Respect::Nobody) {
             Some(data) => data.gate,
             None if self.is_shut(slot) => Gate::Shut,
-            None if self.gates.is_locked() => self.slot(place).lock().gate,
+            None if self.gates.is_locked() => self.slot(place).force_lock().gate,
             None => Gate::Open,
         }
     }
@@ -196,7 +196,7 @@ impl Databases {
     /// Shuts a slot in every database, unless a command keeps it for longer than that; whether it did.
     pub(crate) fn shut_within(&self, slot: Slot, time: Duration) -> bool {
         let Some(_gates) = self.gates.try_lock_for(time) else { return false };
-        let slots = self.everywhere(slot).map(|(_, slot)| slot.lock_within(time));
+        let slots = self.everywhere(slot).map(|(_, slot)| slot.lock(time, Respect::ALL_AFTER_SPIN));
         let Some(slots) = slots.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
         if self.defaults.is(slot, GateState::Open) {
             self.defaults.set_gate(slot, GateState::Closing);
@@ -233,15 +233,14 @@ impl Databases {
     fn open(&self, slot: Slot) {
         self.defaults.set_gate(slot, GateState::Open);
         for (_, slot) in self.everywhere(slot) {
-            slot.lock().gate = Gate::Open;
+            slot.force_lock().gate = Gate::Open;
         }
     }
 
     fn shut(&self, slot: Slot) -> Option<()> {
         let shut = |place| {
-            if self.slot(place).lock().gate == Gate::Open {
-                self.slot(place).lock_unless_reserved(Holder::NONE, OnBusy::Wait, Backoff::BRIEF)?.gate =
-                    Gate::Shut;
+            if self.slot(place).force_lock().gate == Gate::Open {
+                self.slot(place).lock(OnBusy::Wait, Respect::ALL_AFTER_SPIN)?.gate = Gate::Shut;
             }
             Some(())
         };

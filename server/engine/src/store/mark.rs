@@ -1,4 +1,6 @@
-//! The mark with which a script reserves a slot ([`crate::execute::reservation`]).
+//! The mark with which a script reserves a slot ([`crate::execute::reservation`]), and what others do at a slot that is taken.
+
+use std::time::Duration;
 
 use crate::store::slot::Place;
 
@@ -86,6 +88,39 @@ pub enum OnBusy {
     Wait,
     /// It reports a [`Conflict`], as for a slot that a script has reserved.
     Defer,
+}
+
+/// How long to wait for a slot's lock.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Timeout {
+    Command(OnBusy),
+    After(Duration),
+}
+
+impl From<OnBusy> for Timeout {
+    fn from(on_busy: OnBusy) -> Self {
+        Self::Command(on_busy)
+    }
+}
+
+impl From<Duration> for Timeout {
+    fn from(time: Duration) -> Self {
+        Self::After(time)
+    }
+}
+
+/// Whose reservations make a lock fail.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Respect {
+    /// For work that neither changes nor copies keys, or that checks the mark itself.
+    Nobody,
+    /// All but this holder's, if they outlast the backoff.
+    AllBut(Holder, Backoff),
+}
+
+impl Respect {
+    pub(crate) const ALL: Self = Self::AllBut(Holder::NONE, Backoff::NONE);
+    pub(crate) const ALL_AFTER_SPIN: Self = Self::AllBut(Holder::NONE, Backoff::BRIEF);
 }
 
 /// Why a command cannot run yet.

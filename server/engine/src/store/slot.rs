@@ -5,7 +5,7 @@
 //! shut gate refuses the command, and whoever shut it knows that nothing runs on the slot.
 //!
 //! Between two commands of a script the slot is unlocked but reserved ([`crate::execute::reservation`]). Whatever changes or copies keys
-//! must respect that; [`SlotRef::lock`] alone does not.
+//! must respect that; [`SlotRef::force_lock`] does not.
 
 mod cell;
 mod handle;

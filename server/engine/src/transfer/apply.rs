@@ -27,6 +27,7 @@ use crate::format::rdb;
 use crate::format::record::{Change, Group, Malformed, Record};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
+use crate::store::mark::Respect;
 use crate::store::slot::Place;
 use crate::value::{Hash, LONG};
 use coming::Coming;
@@ -158,7 +159,8 @@ impl Engine {
         let mut coming = Coming::new(self, records);
         while let Some(first) = self.next_ungrouped(cx, &mut coming, Some(patience))? {
             let Some(place) = self.only_place(&first) else { break };
-            let Some(mut target) = Target::lock_within(self, cx, place, patience) else { break };
+            let Some(slot) = self.slot(place).lock(patience, Respect::ALL_AFTER_SPIN) else { break };
+            let mut target = Target::of(self, cx, place, slot);
             let applied = target.apply(&first.change);
             target.finish(&first, applied, &mut coming)?;
             self.apply_run(target, place, &mut coming)?;

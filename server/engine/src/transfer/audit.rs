@@ -18,8 +18,10 @@ use nuthatch_proto::slot::Slot;
 use crate::base::time_shift::TimeShift;
 use crate::base::work;
 use crate::engine::Engine;
+use crate::engine::everywhere::PATIENCE;
 use crate::engine::locked::Guard;
 use crate::store::entry::{Decoded, Entry, ValueRef};
+use crate::store::mark::Respect;
 use crate::store::slot::{Hashed, Place};
 use crate::transfer::digest::{self, Digest, SPAN, SlotDigest};
 use crate::value::stream::{Position, StreamChange};
@@ -130,7 +132,7 @@ impl Engine {
     /// None if it is over, and while a slow command has the slot.
     pub fn audit_on<T>(&self, audit: &mut Audit, at: impl Fn() -> T) -> Option<(Sum, T)> {
         let &slot = audit.slots.front()?;
-        let (mut slots, at) = self.try_lock_everywhere(slot, at)?;
+        let (mut slots, at) = self.lock_everywhere(slot, PATIENCE, Respect::ALL_AFTER_SPIN, at)?;
         if !audit.is_begun() {
             slots.iter().for_each(|(_, slot)| slot.prefetch_entries());
         }
@@ -159,7 +161,7 @@ impl Engine {
 
     /// The digest of a part of a slot, or of all, with the number of all its keys.
     pub fn digest_excerpt(&self, slot: Slot, excerpt: Option<&Excerpt>) -> SlotDigest {
-        self.digest_locked(&mut self.lock_everywhere(slot, || ()).0, excerpt, TimeShift::ZERO)
+        self.digest_locked(&mut self.force_lock_everywhere(slot, || ()).0, excerpt, TimeShift::ZERO)
     }
 
     fn digest_locked(

@@ -167,7 +167,7 @@ impl Engine {
     /// The exact digest of a slot, its gate open or shut, with what `at` says at that moment: called under the slot's lock, it
     /// must not call the engine.
     pub fn digest_slot<T>(&self, slot: Slot, at: impl Fn() -> T) -> (SlotDigest, T) {
-        let (slots, at) = self.lock_everywhere(slot, at);
+        let (slots, at) = self.force_lock_everywhere(slot, at);
         (of_slot(&slots, TimeShift::ZERO), at)
     }
 
@@ -175,7 +175,7 @@ impl Engine {
     pub fn digest_of(&self, db: usize, key: &[u8], now: Timestamp) -> Digest {
         let place = Place { db, slot: Slot::of_key(key) };
         let Some(cell) = self.existing_slot(place) else { return Digest::default() };
-        let slot = cell.lock();
+        let slot = cell.force_lock();
         slot.get(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() })
             .and_then(|entry| value(entry, Seen::At(now)))
             .unwrap_or_default()

@@ -34,7 +34,7 @@ impl Engine {
         let mut piece = Vec::new();
         for db in self.used_databases() {
             for (_, slot) in self.existing_in(db, 0) {
-                for entry in slot.lock().iter() {
+                for entry in slot.force_lock().iter() {
                     file::history_entry(
                         &mut piece,
                         db,
@@ -57,7 +57,7 @@ impl Engine {
             let place = Place { db, slot: Slot::of_key(key) };
             if let Some(slot) = self.existing_slot(place) {
                 let hashed = Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() };
-                slot.lock().set_used(hashed, place, now, used);
+                slot.force_lock().set_used(hashed, place, now, used);
             }
         };
         file::history_entries(piece, apply).ok_or(BadPiece::Malformed)

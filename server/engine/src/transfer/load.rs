@@ -126,7 +126,7 @@ impl Engine {
             return Ok(());
         }
         let (db, slot) = (key.db, Slot::of_key(key.key));
-        let guard = self.slot(Place { db, slot }).lock();
+        let guard = self.slot(Place { db, slot }).force_lock();
         // The slot has left since the file was written.
         if guard.gate == Gate::Shut {
             return Ok(());

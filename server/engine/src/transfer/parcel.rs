@@ -69,7 +69,7 @@ impl Engine {
         };
         let hashed = Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() };
         let option = |entry: &_| self.hash().history(db, entry, self.history_time()).restore_option();
-        let restore_option = self.slot(Place { db, slot }).lock().get(hashed).and_then(option);
+        let restore_option = self.slot(Place { db, slot }).force_lock().get(hashed).and_then(option);
         Ok(Some(Parcel { db, slot, key: key.to_vec(), payload, deadline, restore_option, watching }))
     }
 

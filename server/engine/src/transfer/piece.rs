@@ -107,7 +107,7 @@ impl Engine {
             }
             let place = Place { db, slot: Slot::of_key(&key) };
             let held = locked.take().filter(|(held, _)| *held == place);
-            let mut slot = held.map_or_else(|| self.slot(place).lock(), |(_, slot)| slot);
+            let mut slot = held.map_or_else(|| self.slot(place).force_lock(), |(_, slot)| slot);
             let hashed = Hashed { bytes: &key, hash: self.hash().of(&key), hasher: self.hash() };
             if slot.get(hashed).is_some() {
                 return Err(BadPiece::Twice);

@@ -23,7 +23,7 @@ impl Engine {
     /// a turn, as any command; the locks are held for no longer than by one, however many keys there are, which are
     /// freed by [`Self::reclaim`].
     pub fn purge_slot(&self, cx: &mut Context<'_>, slot: Slot) -> usize {
-        let (slots, ()) = self.lock_everywhere(slot, || ());
+        let (slots, ()) = self.force_lock_everywhere(slot, || ());
         let _step = work::Step::begin("purging a slot");
         let mut removed = Vec::new();
         for (place, guard) in slots.into_iter().filter(|(_, guard)| guard.gate == Gate::Shut) {
@@ -37,7 +37,7 @@ impl Engine {
     /// Empties a slot in all databases at one moment, its gate open or shut, and emits no effect. Those who watch its keys hear that
     /// they changed; they are freed later.
     pub fn clear_slot(&self, cx: &mut Context<'_>, slot: Slot) {
-        let (slots, ()) = self.lock_everywhere(slot, || ());
+        let (slots, ()) = self.force_lock_everywhere(slot, || ());
         let _step = work::Step::begin("clearing a slot");
         let clear = |(place, mut guard): (Place, Guard<'_>)| {
             guard.touch_live(self.hash(), cx.now);
@@ -52,7 +52,7 @@ impl Engine {
     pub fn scan_slot(&self, db: usize, slot: Slot, cursor: &mut u64) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         let Some(cell) = self.existing_slot(Place { db, slot }) else { return keys };
-        let data = cell.lock();
+        let data = cell.force_lock();
         for _ in 0..SCAN_BUCKETS {
             *cursor = data.scan(*cursor, |entry| keys.push(entry.key().to_vec()));
             if *cursor == 0 {
@@ -64,7 +64,7 @@ impl Engine {
 
     /// How many keys a slot has in all databases, its gate open or shut, with what `at` says at that moment.
     pub fn count_slot<T>(&self, slot: Slot, at: impl Fn() -> T) -> (usize, T) {
-        let (slots, at) = self.lock_everywhere(slot, at);
+        let (slots, at) = self.force_lock_everywhere(slot, at);
         (slots.iter().map(|(_, slot)| slot.len()).sum(), at)
     }
 }
@@ -180,7 +180,7 @@ mod tests {
         let (bench, slot) = staged();
         let (engine, (tell, told)) = (&bench.engine, std::sync::mpsc::channel());
         std::thread::scope(|threads| {
-            let _staging = engine.lock_everywhere(slot, || ());
+            let _staging = engine.force_lock_everywhere(slot, || ());
             threads.spawn(move || tell.send(engine.slots(0).count()));
             assert_eq!(told.recv_timeout(std::time::Duration::from_secs(60)), Ok(1));
         });

@@ -44,7 +44,7 @@ impl Engine {
                     *uncounted = Some((db, place.slot.index()));
                     return true;
                 }
-                let mut data = slot.lock();
+                let mut data = slot.force_lock();
                 data.set_counted(self.hash(), place, is_on);
                 budget = budget.saturating_sub(data.len());
             }
@@ -85,7 +85,8 @@ impl Engine {
 
     /// What [`DatabaseUsage::bytes`] should be, from a pass over all keys.
     pub fn recount_memory(&self, db: usize) -> u64 {
-        let keys = self.existing_in(db, 0).map(|(_, slot)| slot.lock().iter().map(cost).sum::<i64>() as u64);
+        let keys =
+            self.existing_in(db, 0).map(|(_, slot)| slot.force_lock().iter().map(cost).sum::<i64>() as u64);
         keys.sum::<u64>() + self.index_memory(db)
     }
 
@@ -98,7 +99,7 @@ impl Engine {
 
     /// The memory of one slot's keys in all databases, from a pass over them.
     pub fn slot_memory(&self, slot: Slot) -> u64 {
-        let (slots, ()) = self.lock_everywhere(slot, || ());
+        let (slots, ()) = self.force_lock_everywhere(slot, || ());
         slots.iter().flat_map(|(_, keys)| keys.iter()).map(cost).sum::<i64>() as u64
     }
 

@@ -19,6 +19,7 @@ use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::entry::Entry;
+use crate::store::mark::Respect;
 use crate::store::slot::{Place, SlotRef};
 
 /// How many blocks of a slab one step looks at.
@@ -42,7 +43,7 @@ impl Held {
         let address = slot.address().addr();
         let may_wait = self.0.len() < HELD_MAX && !self.0.contains(&address);
         let timeout = if may_wait { LOCK_TIMEOUT / (1 + self.0.len() as u32) } else { Duration::ZERO };
-        let slot = slot.try_lock_for(timeout);
+        let slot = slot.lock(timeout, Respect::Nobody);
         if slot.is_some() {
             self.0.retain(|&held| held != address);
         } else if may_wait {

@@ -152,10 +152,17 @@ impl Defrag {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use nuthatch_proto::slot::Slot;
 
     use super::*;
+    use crate::store::mark::Respect;
     use crate::testing::Bench;
+
+    fn try_lock(slot: SlotRef<'_>) -> Option<Guard<'_>> {
+        slot.lock(Duration::ZERO, Respect::ALL)
+    }
 
     fn moving_everything() -> Defrag {
         Defrag { pass: Pass::moving_everything(), ..Defrag::default() }
@@ -201,7 +208,7 @@ mod tests {
         assert!(before.iter().all(|reply| !reply.starts_with('-') && reply != "[]"));
         let counts = [1, 7, 1000].map(|effort| {
             let mut defrag = moving_everything();
-            while defrag.step(&bench.engine, effort, SlotRef::try_lock) != DefragStep::Done {}
+            while defrag.step(&bench.engine, effort, try_lock) != DefragStep::Done {}
             defrag.take_counts()
         });
         assert_eq!((counts[0].key_hits, counts[0].key_misses), (3003 + 20, 0));
@@ -216,7 +223,7 @@ mod tests {
         fill(&mut model);
         let mut defrag = moving_everything();
         for n in 0..3000 {
-            if defrag.step(&bench.engine, 5, SlotRef::try_lock) == DefragStep::Done {
+            if defrag.step(&bench.engine, 5, try_lock) == DefragStep::Done {
                 defrag = moving_everything();
             }
             let writes =
@@ -243,7 +250,7 @@ mod tests {
             bench.run(&format!("XREADGROUP GROUP group consumer STREAMS {{streams}}{n} >"));
         }
         for mut defrag in [Defrag::default(), moving_everything()] {
-            while defrag.step(&bench.engine, 1000, SlotRef::try_lock) != DefragStep::Done {}
+            while defrag.step(&bench.engine, 1000, try_lock) != DefragStep::Done {}
         }
         bench.check("FLUSHALL", "+OK");
         while bench.engine.reclaim(512) > 0 {}
@@ -254,9 +261,9 @@ mod tests {
     fn a_locked_slot_is_left_out() {
         let mut bench = Bench::new();
         bench.check("MSET a 1 b 2", "+OK");
-        let _held = bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).lock();
+        let _held = bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).force_lock();
         let mut defrag = moving_everything();
-        let steps = std::iter::repeat_with(|| defrag.step(&bench.engine, 100, SlotRef::try_lock));
+        let steps = std::iter::repeat_with(|| defrag.step(&bench.engine, 100, try_lock));
         let locked =
             steps.take_while(|&step| step != DefragStep::Done).filter(|&step| step == DefragStep::Locked);
         assert_eq!(locked.count(), 1);

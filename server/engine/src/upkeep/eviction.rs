@@ -92,11 +92,9 @@ impl Engine {
         let may_wait = chart.in_use.is_none();
         let mut slots = if may_wait && (guard.is_attended() || !guard.mark.is_free() || self.is_followed()) {
             drop(guard);
-            let Ok(slots) = self
-                .lock_available(cx, &[], |_| self.lock_with_destinations(place.db, &[place], OnBusy::Defer))
-            else {
-                return;
-            };
+            let locked =
+                self.lock_with_destinations(place.db, &[place], OnBusy::Defer, self.all_but(cx.holder));
+            let Ok(slots) = locked.map_err(|conflict| cx.refuse(conflict)) else { return };
             slots
         } else {
             LockedSlots::one(self, place.db, place.slot, guard)
@@ -219,7 +217,7 @@ mod tests {
         let mut chart = Chart::default();
         chart.spare(Some(in_use.into()));
 
-        let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"locked") }).lock();
+        let locked = engine.slot(Place { db: 0, slot: Slot::of_key(b"locked") }).force_lock();
         let eviction = Eviction { among: Among::All, first: First::Any, samples: 100 };
         while engine.evict(&mut cx, eviction, &mut chart) == Evicted::Key {}
         drop(locked);

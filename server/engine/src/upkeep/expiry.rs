@@ -117,7 +117,7 @@ impl Engine {
 
     /// Removes what has expired where a hint points, or returns after how many milliseconds to try again.
     fn follow_hint(&self, cx: &mut Context<'_>, place: Place, hint: Hint) -> Option<u64> {
-        let Ok(mut data) = self.lock_slot(cx.holder, OnBusy::Defer, place) else {
+        let Some(mut data) = self.slot(place).lock(OnBusy::Defer, self.all_but(cx.holder)) else {
             cx.refuse(Conflict(Cause::Slot(place)));
             return Some(RETRY_RESERVED_AFTER);
         };
@@ -139,7 +139,7 @@ impl Engine {
     pub fn expire_key(&self, cx: &mut Context<'_>, db: usize, key: &[u8]) -> Option<Timestamp> {
         let place = Place { db, slot: Slot::of_key(key) };
         self.existing_slot(place)?;
-        let Ok(mut slot) = self.lock_slot(cx.holder, OnBusy::Defer, place) else {
+        let Some(mut slot) = self.slot(place).lock(OnBusy::Defer, self.all_but(cx.holder)) else {
             return Some(Timestamp(cx.now.0.saturating_add(RETRY_RESERVED_AFTER)));
         };
         self.preserve_expired(place, &slot, cx.now, key);

@@ -25,6 +25,7 @@ use self::window::{LENGTH_MAX_MS, Mark, Window};
 use super::eviction::{Among, Eviction, Rules};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::{Gate, Place};
 use crate::store::trace::{Action, Event, Item, KeyId, Queue};
 
@@ -176,7 +177,9 @@ impl Simulation {
                 break;
             }
             // The keys of a busy slot are added when they are used.
-            let data = engine.existing_slot(Place { db, slot }).and_then(|slot| slot.lock_unless_busy());
+            let data = engine
+                .existing_slot(Place { db, slot })
+                .and_then(|slot| slot.lock(OnBusy::Defer, Respect::Nobody));
             let Some(data) = data.filter(|data| data.gate == Gate::Open) else { continue };
             engine.visit_below(db, &data, self.key_bound(), |key, entry| {
                 if self.records.find(key).is_none() {

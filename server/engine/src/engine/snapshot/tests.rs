@@ -306,7 +306,10 @@ fn keys_that_are_swapped_behind_the_copier_are_saved() {
     let mut places = Some([0, 1].map(|db| Place { db, slot }));
     let swap_once = || {
         if let Some([here, there]) = places.take() {
-            engine.swap_slots((here, &mut engine.slot(here).lock()), (there, &mut engine.slot(there).lock()));
+            engine.swap_slots(
+                (here, &mut engine.slot(here).force_lock()),
+                (there, &mut engine.slot(there).force_lock()),
+            );
         }
         Ok::<(), ()>(())
     };

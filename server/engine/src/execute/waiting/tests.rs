@@ -87,7 +87,7 @@ fn wait(bench: &mut Bench, command: &str) -> Client {
 fn forgotten(bench: &Bench, keys: &[&str]) -> bool {
     keys.iter().all(|key| {
         let place = Place { db: 0, slot: Slot::of_key(key.as_bytes()) };
-        !bench.engine.slot(place).lock().is_attended()
+        !bench.engine.slot(place).force_lock().is_attended()
     })
 }
 

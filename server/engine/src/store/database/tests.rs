@@ -39,11 +39,11 @@ fn a_slot_that_does_not_exist_has_the_gate_and_the_mark_of_the_others() {
     let place = Place { db: 1, slot: Slot::of_key(b"a") };
     let engine = &bench.engine;
     assert!(engine.try_shut(place.slot));
-    assert_eq!(engine.slot(place).lock().gate, Gate::Shut);
+    assert_eq!(engine.slot(place).force_lock().gate, Gate::Shut);
     engine.set_gate(place.slot, Gate::Open);
-    assert_eq!(engine.slot(place).lock().gate, Gate::Open);
+    assert_eq!(engine.slot(place).force_lock().gate, Gate::Open);
     engine.reserve_all(&mut engine.reservation()).unwrap();
-    assert!(engine.slot(place).try_lock().is_none());
+    assert!(engine.slot(place).lock(Duration::ZERO, Respect::ALL).is_none());
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_slot_has_one_holder_although_threads_free_and_allocate_it() {
                 for round in 0..20_000 {
                     let index = (round * (thread + 1)) % is_held.len();
                     let _slot =
-                        databases.slot(Place { db: 1, slot: Slot::new(index as u16).unwrap() }).lock();
+                        databases.slot(Place { db: 1, slot: Slot::new(index as u16).unwrap() }).force_lock();
                     assert!(!is_held[index].swap(true, Relaxed));
                     is_held[index].store(false, Relaxed);
                 }

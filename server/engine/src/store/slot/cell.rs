@@ -1,4 +1,4 @@
-//! A slot's lock, and the ways to wait for it.
+//! A slot's lock, and the wait for it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::SlotData;
 use crate::base::switch_point;
-use crate::store::mark::{Backoff, OnBusy};
+use crate::store::mark::{Backoff, OnBusy, Timeout};
 
 /// A slot that stays locked for this time is busy.
 const BUSY_AFTER: Duration = Duration::from_millis(1);
@@ -34,7 +34,7 @@ impl SlotCell {
     }
 
     #[inline]
-    pub(super) fn lock(&self) -> MutexGuard<'_, SlotData> {
+    pub(super) fn force_lock(&self) -> MutexGuard<'_, SlotData> {
         self.mutex().lock()
     }
 
@@ -49,14 +49,18 @@ impl SlotCell {
     }
 
     #[inline]
-    pub(super) fn lock_or(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
-        self.mutex().try_lock().or_else(|| self.lock_contended(on_busy))
+    pub(super) fn lock(&self, timeout: impl Into<Timeout>) -> Option<MutexGuard<'_, SlotData>> {
+        self.mutex().try_lock().or_else(|| self.lock_contended(timeout))
     }
 
+    /// Generic, so that the caller's fast path does not build the [`Timeout`].
     #[cold]
-    fn lock_contended(&self, on_busy: OnBusy) -> Option<MutexGuard<'_, SlotData>> {
-        if on_busy == OnBusy::Wait {
-            return Some(self.mutex().lock());
+    fn lock_contended(&self, timeout: impl Into<Timeout>) -> Option<MutexGuard<'_, SlotData>> {
+        match timeout.into() {
+            Timeout::Command(OnBusy::Wait) => return Some(self.force_lock()),
+            Timeout::After(Duration::ZERO) => return None,
+            Timeout::After(time) => return self.mutex().try_lock_for(time),
+            Timeout::Command(OnBusy::Defer) => {}
         }
         let spins_left = SPINS_LEFT.get().checked_sub(1);
         let mut backoff = Backoff::BRIEF;
@@ -66,10 +70,5 @@ impl SlotCell {
         };
         SPINS_LEFT.set(if slot.is_some() { 0 } else { spins_left.unwrap_or(SPINS_AFTER_BUSY) });
         slot
-    }
-
-    #[inline]
-    pub(super) fn try_lock_for(&self, time: Duration) -> Option<MutexGuard<'_, SlotData>> {
-        if time.is_zero() { self.mutex().try_lock() } else { self.mutex().try_lock_for(time) }
     }
 }

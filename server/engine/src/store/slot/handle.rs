@@ -6,14 +6,13 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize, fence};
-use std::time::Duration;
 
 use nuthatch_proto::slot::Slot;
 use parking_lot::MutexGuard;
 
 use super::sparse::{PERMANENT_MAX, Pin, Pinned, SparseSlots};
 use super::{Gate, SlotCell, SlotData};
-use crate::store::mark::{Backoff, Holder, OnBusy};
+use crate::store::mark::{Holder, Respect, Timeout};
 use crate::store::meter::Hooks;
 
 /// A slot with so many keys makes its range permanent: the range's slots then take little beside their keys.
@@ -96,7 +95,7 @@ impl Source<'_> {
     /// An empty slot that stands in for one that does not exist, for a read.
     pub(crate) fn stand_in(self) -> SlotCell {
         let cell = SlotCell::default();
-        self.apply(&mut cell.lock());
+        self.apply(&mut cell.force_lock());
         cell
     }
 }
@@ -193,70 +192,24 @@ impl<'e> SlotRef<'e> {
         }
     }
 
-    /// Gives the pin to the guard, if `lock` has got one.
+    /// `None` if the slot stays locked beyond the timeout, or has a reservation to respect.
     #[inline(always)]
-    fn guard(self, lock: impl FnOnce(&Self) -> Option<MutexGuard<'e, SlotData>>) -> Option<Guard<'e>> {
-        lock(&self).map(|data| Guard { data, pin: self.pin })
-    }
-
-    #[inline]
-    pub(crate) fn lock(self) -> Guard<'e> {
-        Guard { data: self.prepare(self.cell.lock()), pin: self.pin }
-    }
-
-    /// None if it is locked or reserved.
-    #[inline]
-    pub(crate) fn try_lock(self) -> Option<Guard<'e>> {
-        self.try_lock_for(Duration::ZERO).filter(|slot| slot.mark.is_free())
-    }
-
-    /// None if a slow command has it. It may be reserved.
-    #[inline]
-    pub(crate) fn lock_unless_busy(self) -> Option<Guard<'e>> {
-        self.lock_or(OnBusy::Defer)
-    }
-
-    #[inline(always)]
-    pub(crate) fn lock_or(self, on_busy: OnBusy) -> Option<Guard<'e>> {
-        self.guard(|slot| Some(slot.prepare(slot.cell.lock_or(on_busy)?)))
-    }
-
-    /// None if it stays locked for that time. It may be reserved.
-    #[inline]
-    pub(crate) fn try_lock_for(self, time: Duration) -> Option<Guard<'e>> {
-        self.guard(|slot| Some(slot.prepare(slot.cell.try_lock_for(time)?)))
-    }
-
-    /// None if it stays locked for that time, or reserved for more than a moment.
-    #[inline]
-    pub(crate) fn lock_within(self, time: Duration) -> Option<Guard<'e>> {
-        self.outspin_marks(Holder::NONE, Backoff::BRIEF, |cell| cell.try_lock_for(time))
-    }
-
-    pub(crate) fn lock_unless_reserved(
-        self,
-        own: Holder,
-        on_busy: OnBusy,
-        backoff: Backoff,
-    ) -> Option<Guard<'e>> {
-        self.outspin_marks(own, backoff, |cell| cell.lock_or(on_busy))
-    }
-
-    #[inline]
-    fn outspin_marks(
-        self,
-        own: Holder,
-        mut backoff: Backoff,
-        lock: impl Fn(&'e SlotCell) -> Option<MutexGuard<'e, SlotData>>,
-    ) -> Option<Guard<'e>> {
-        self.guard(|slot| {
-            loop {
-                match slot.prepare(lock(slot.cell)?) {
-                    data if !data.mark.excludes(own) => return Some(data),
-                    reserved => drop(reserved),
+    pub(crate) fn lock(self, timeout: impl Into<Timeout> + Copy, mut respect: Respect) -> Option<Guard<'e>> {
+        loop {
+            let data = self.prepare(self.cell.lock(timeout)?);
+            match &mut respect {
+                Respect::AllBut(own, backoff) if data.mark.excludes(*own) => {
+                    drop(data);
+                    backoff.spin()?;
                 }
-                backoff.spin()?;
+                Respect::AllBut(..) | Respect::Nobody => return Some(Guard { data, pin: self.pin }),
             }
-        })
+        }
+    }
+
+    /// The case of [`Self::lock`] that cannot fail: no timeout, and no reservation is respected.
+    #[inline]
+    pub(crate) fn force_lock(self) -> Guard<'e> {
+        Guard { data: self.prepare(self.cell.force_lock()), pin: self.pin }
     }
 }

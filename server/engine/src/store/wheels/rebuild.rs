@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use super::wheel::{GROUP_BITS, Wheel};
 use super::{Hints, hint};
 use crate::store::entry::{Entry, ValueRef};
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::shared::KeyHash;
 use crate::store::slot::SlotRef;
 use crate::value::Hash;
@@ -72,7 +73,7 @@ impl Rebuild {
                     if std::mem::replace(slot, next.index() % GROUP_LEN) != *slot {
                         *cursor = 0;
                     }
-                    let Some(data) = cell.lock_unless_busy() else { return keys > 0 };
+                    let Some(data) = cell.lock(OnBusy::Defer, Respect::Nobody) else { return keys > 0 };
                     if data.timed() == 0 {
                         *cursor = 0;
                     } else {
@@ -116,7 +117,8 @@ fn is_due(now: Timestamp, compared: &mut Timestamp, hints: &Mutex<Hints>, slots:
         return slots(0).is_none();
     }
     let all = std::iter::successors(slots(0), |(slot, _)| slots(slot.index() % GROUP_LEN + 1));
-    let timed: Option<usize> = all.map(|(_, cell)| Some(cell.lock_unless_busy()?.timed())).sum();
+    let timed: Option<usize> =
+        all.map(|(_, cell)| Some(cell.lock(OnBusy::Defer, Respect::Nobody)?.timed())).sum();
     timed.is_some_and(|timed| len > 2 * timed + COMPARE_FROM / 2)
 }
 

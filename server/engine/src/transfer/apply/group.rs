@@ -12,7 +12,7 @@ use crate::engine::locked::Guard;
 use crate::format::record::{Change, Group, Malformed, Record};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::mark::Holder;
+use crate::store::mark::{Holder, OnBusy, Respect};
 use crate::store::slot::Place;
 
 /// Ascending, each once.
@@ -93,8 +93,8 @@ impl Engine {
     fn lock_group(&self, places: &[Place], timeout: Option<Duration>) -> Option<Guards<'_>> {
         debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
         let lock = |&place: &Place| match timeout {
-            Some(timeout) => self.slot(place).lock_within(timeout),
-            None => self.lock_slot_unless_reserved(Holder::NONE, place).ok(),
+            Some(timeout) => self.slot(place).lock(timeout, Respect::ALL_AFTER_SPIN),
+            None => self.slot(place).lock(OnBusy::Wait, self.all_but(Holder::NONE)),
         };
         let lock_all = || places.iter().map(|place| lock(place).map(Some)).collect::<Option<Guards<'_>>>();
         match timeout {
@@ -122,7 +122,7 @@ mod tests {
         let (engine, mut cx) = bench.parts();
         (0..STORED.len()).for_each(|len| assert_eq!(engine.apply(&mut cx, &STORED[..len]), Ok(0)));
         for (locked, other) in [(b"a", b"b"), (b"b", b"a")] {
-            let _reader = engine.slot(Place { db: 0, slot: Slot::of_key(locked) }).lock();
+            let _reader = engine.slot(Place { db: 0, slot: Slot::of_key(locked) }).force_lock();
             assert_eq!(engine.apply_within(&mut cx, STORED, Duration::ZERO), Ok(0));
             assert_eq!(engine.count_keys_in_slot(0, Slot::of_key(other)), 0);
         }

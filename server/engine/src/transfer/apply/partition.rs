@@ -8,6 +8,7 @@ use super::coming::Coming;
 use crate::engine::Engine;
 use crate::format::record::{Class, Record};
 use crate::store::context::Context;
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::Place;
 
 /// Copying so many bytes takes about as long as applying a short record.
@@ -81,7 +82,7 @@ impl<'a> Partitions<'a> {
     pub fn may_serve_readers(&self, engine: &Engine) -> bool {
         let existing = self.streams.iter().filter(|place| place.db < engine.databases());
         existing.filter_map(|place| engine.existing_slot(*place)).any(|slot| {
-            let Some(data) = slot.lock_unless_busy() else { return true };
+            let Some(data) = slot.lock(OnBusy::Defer, Respect::Nobody) else { return true };
             data.attention().is_some_and(|attention| attention.awaited().next().is_some())
         })
     }

@@ -4,7 +4,6 @@
 //! becomes a primary goes on with them at once.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nuthatch_proto::ids::Timestamp;
 
@@ -17,6 +16,7 @@ use crate::format::rdb;
 use crate::format::record::Change;
 use crate::store::context::Context;
 use crate::store::entry::Entry;
+use crate::store::mark::{Holder, OnBusy};
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
 use crate::store::stamp::Used;
 use crate::store::tuning::Tuning;
@@ -46,18 +46,8 @@ pub(super) struct Target<'e, 'x, 'c> {
 
 impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn lock(engine: &'e Engine, cx: &'x mut Context<'c>, place: Place) -> Self {
-        Self::of(engine, cx, place, engine.lock_when_free(place))
-    }
-
-    /// None if others keep the slot for longer than that.
-    pub(super) fn lock_within(
-        engine: &'e Engine,
-        cx: &'x mut Context<'c>,
-        place: Place,
-        time: Duration,
-    ) -> Option<Self> {
-        let slot = engine.slot(place).lock_within(time)?;
-        Some(Self::of(engine, cx, place, slot))
+        let lock = || engine.slot(place).lock(OnBusy::Wait, engine.all_but(Holder::NONE));
+        Self::of(engine, cx, place, engine.outwait_scripts(lock))
     }
 
     pub(super) fn of(engine: &'e Engine, cx: &'x mut Context<'c>, place: Place, slot: Guard<'e>) -> Self {
@@ -335,7 +325,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         }
         let other = Place { db: with, ..place };
         let (low, high) = (place.min(other), place.max(other));
-        let (mut left, mut right) = (engine.slot(low).lock(), engine.slot(high).lock());
+        let (mut left, mut right) = (engine.slot(low).force_lock(), engine.slot(high).force_lock());
         swap_locked(engine, cx, (low, &mut left), (high, &mut right))?;
         engine.serve_all_copied(cx, low, left);
         engine.serve_all_copied(cx, high, right);

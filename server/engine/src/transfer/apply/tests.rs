@@ -500,7 +500,7 @@ fn who_has_other_duties_does_not_wait_for_a_slot() {
     });
     let mut apply = |records: &[u8], kept: Option<&[u8]>| {
         node.with(&NoEffects, 1, |engine, cx| {
-            let _kept = kept.map(|key| engine.slot(Place { db: 0, slot: Slot::of_key(key) }).lock());
+            let _kept = kept.map(|key| engine.slot(Place { db: 0, slot: Slot::of_key(key) }).force_lock());
             engine.apply_within(cx, records, Duration::ZERO)
         })
     };

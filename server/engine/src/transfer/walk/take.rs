@@ -7,10 +7,12 @@ use super::long::{Borrowed, Long, Trailer};
 use super::{Point, Walk, tell};
 use crate::base::{End, work};
 use crate::engine::Engine;
+use crate::engine::everywhere::PATIENCE;
 use crate::engine::locked::Guard;
 use crate::format::{rdb, record};
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, ValueRef};
+use crate::store::mark::Respect;
 use crate::store::slot::{Hashed, Place};
 use crate::store::stamp::Used;
 use crate::store::table::Table;
@@ -39,7 +41,9 @@ impl Engine {
     ) -> Result<u64, E> {
         walk.end_piece(out);
         let Some(&slot) = walk.slots.get(walk.done) else { return Ok(0) };
-        let Some((mut slots, at)) = self.try_lock_everywhere(slot, at) else { return Ok(0) };
+        let Some((mut slots, at)) = self.lock_everywhere(slot, PATIENCE, Respect::ALL_AFTER_SPIN, at) else {
+            return Ok(0);
+        };
         pass(walk, at, out)?;
         if walk.slots.get(walk.done) != Some(&slot) {
             return Ok(0);

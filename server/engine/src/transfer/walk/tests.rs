@@ -395,7 +395,7 @@ fn a_long_string_gets_its_room_at_once() {
     moved.run("APPEND {a}k x");
     moved.passed = moved.source.log.len();
     let capacity = |node: &Node| {
-        let (slots, ()) = node.engine.lock_everywhere(Slot::of_key(b"a"), || ());
+        let (slots, ()) = node.engine.force_lock_everywhere(Slot::of_key(b"a"), || ());
         slots.iter().flat_map(|(_, slot)| slot.iter()).map(|entry| entry.capacity()).sum::<usize>()
     };
     let wanted = 3_000_000 + 3_000_000 / 8;

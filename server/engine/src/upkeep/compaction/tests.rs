@@ -16,7 +16,7 @@ fn copy(address: usize, bytes: &mut [u8]) -> bool {
 fn blocks(engine: &Engine) -> Vec<Draining> {
     let mut blocks = Vec::new();
     for (_, slot) in engine.existing_slots() {
-        for entry in slot.lock().iter() {
+        for entry in slot.force_lock().iter() {
             let start = entry.address().addr();
             let block_size = usable_size(entry.prefetch_body());
             blocks.push(Draining { blocks: start..start + block_size, block_size, live: 1 });
@@ -96,7 +96,7 @@ fn a_held_slot_is_waited_for_once() {
     let bench = filled();
     let all = blocks(&bench.engine);
     let cell = || bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"crowded") });
-    let slot = cell().lock();
+    let slot = cell().force_lock();
     let mut compaction = Compaction::new(&bench.engine, |_| false);
     for block in &all {
         compaction.move_entries(&bench.engine, &mut block.clone(), copy);

@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::store::codec::Encoder;
 use crate::store::compression::{LENGTHS, Signals};
 use crate::store::entry::{Entry, Heat, Streak};
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::Place;
 
 /// The effort of a step in bytes to compress, and what a look at a bucket or a key counts as.
@@ -70,7 +71,7 @@ impl Sweep {
             let existing = |slot| Some((slot, engine.existing_slot(Place { db, slot })?));
             let Some((slot, cell)) = engine.occupied(db, self.slot).find_map(existing) else { return false };
             let place = Place { db, slot };
-            let Some(mut data) = cell.lock_unless_busy() else { return true };
+            let Some(mut data) = cell.lock(OnBusy::Defer, Respect::Nobody) else { return true };
             let mut due = SmallVec::<[_; 16]>::new();
             self.cursor = data.scan(if slot.index() == self.slot { self.cursor } else { 0 }, |entry| {
                 self.keys += 1;

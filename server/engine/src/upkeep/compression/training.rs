@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::store::codec::{Dictionary, Encoder, FAST, Totals};
 use crate::store::compression::LENGTHS;
 use crate::store::entry::Encoding;
+use crate::store::mark::Respect;
 use crate::store::slot::Place;
 use crate::store::weights::Weights;
 
@@ -114,7 +115,7 @@ impl Sample {
         let mut has_timed_out = false;
         for slot in engine.occupied(db, 0) {
             let Some(cell) = engine.existing_slot(Place { db, slot }) else { continue };
-            let data = cell.try_lock_for(if has_timed_out { Duration::ZERO } else { LOCK_TIMEOUT });
+            let data = cell.lock(if has_timed_out { Duration::ZERO } else { LOCK_TIMEOUT }, Respect::Nobody);
             has_timed_out |= data.is_none();
             weights.push(Place { db, slot }, data.map_or(0, |data| data.len()));
         }
@@ -123,7 +124,7 @@ impl Sample {
         for _ in 0..DRAWS_MAX.min(4 * weights.keys()) {
             let has_space = sample.values.len() + VALUE_MAX <= SAMPLE_MAX && sample.size < READ_MAX;
             let Some(place) = weights.draw(rng).filter(|_| has_space) else { break };
-            let Some(slot) = engine.slot(place).try_lock_for(LOCK_TIMEOUT) else { break };
+            let Some(slot) = engine.slot(place).lock(LOCK_TIMEOUT, Respect::Nobody) else { break };
             let _step = work::Step::begin("sampling for a dictionary");
             let Some(entry) = slot.random(rng.next_u64(), |_| true) else { continue };
             if let Some(Encoding { dictionary, .. }) = entry.encoding()

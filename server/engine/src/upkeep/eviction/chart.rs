@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::time::Duration;
 
 use nuthatch_proto::slot::SLOT_COUNT;
 
@@ -16,6 +17,7 @@ use super::{Among, Eviction, policy};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
+use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::{Gate, Place, SlotData};
 use crate::store::standing::Queues;
 use crate::store::weights::Counts;
@@ -71,7 +73,7 @@ impl Chart {
     pub(super) fn lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
         match &self.in_use {
             Some(in_use) => in_use.try_lock(engine, place),
-            None => engine.existing_slot(place)?.lock_unless_busy(),
+            None => engine.existing_slot(place)?.lock(OnBusy::Defer, Respect::Nobody),
         }
     }
 
@@ -154,9 +156,9 @@ impl Chart {
                 let Some(slot) = engine.existing_slot(place) else { continue };
                 let data = match &self.in_use {
                     Some(in_use) => in_use.try_lock(engine, place),
-                    None if skipped == 0 => slot.lock_unless_busy(),
+                    None if skipped == 0 => slot.lock(OnBusy::Defer, Respect::Nobody),
                     // One command may hold thousands of slots.
-                    None => slot.try_lock(),
+                    None => slot.lock(Duration::ZERO, Respect::ALL),
                 };
                 let Some(data) = data else {
                     skipped += 1;

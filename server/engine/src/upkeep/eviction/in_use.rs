@@ -9,7 +9,7 @@ use hashbrown::HashSet;
 
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
-use crate::store::mark::Holder;
+use crate::store::mark::{Backoff, Holder, Respect};
 use crate::store::slot::{Place, SlotData};
 use crate::store::touched::HeldBack;
 
@@ -65,7 +65,6 @@ impl KeysInUse {
         if self.has_all {
             return None;
         }
-        let slot = engine.existing_slot(place)?.try_lock_for(Duration::ZERO)?;
-        (!slot.mark.excludes(self.holder)).then_some(slot)
+        engine.existing_slot(place)?.lock(Duration::ZERO, Respect::AllBut(self.holder, Backoff::NONE))
     }
 }

@@ -90,7 +90,7 @@ impl Engine {
     /// When a key was last used. Unlike `now` less its idle time, it stays the same until the next use.
     pub fn last_use(&self, db: usize, key: &[u8], now: Timestamp) -> Option<Timestamp> {
         let hasher = self.hash();
-        let slot = self.slot(Place { db, slot: Slot::of_key(key) }).lock();
+        let slot = self.slot(Place { db, slot: Slot::of_key(key) }).force_lock();
         let entry = slot.get(Hashed { bytes: key, hash: hasher.of(key), hasher })?;
         (hasher.uses(db) == Uses::Time).then(|| hasher.usage(db, entry, Uses::Time, now).last_use(now))
     }
