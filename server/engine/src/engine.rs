@@ -3,6 +3,7 @@
 //! Shared by all data threads. A command on one slot takes one lock; one on several takes them in ascending order of
 //! (database, slot), so that no two commands wait for each other in a circle. Higher layers add methods to [`Engine`].
 
+pub(crate) mod cursor;
 pub(crate) mod documents;
 pub(crate) mod everywhere;
 pub(crate) mod indexes;

@@ -21,8 +21,7 @@ pub mod value;
 pub mod insight {
     pub use crate::store::trace::{KeyId, NAME_HEAD};
     pub use crate::upkeep::insight::{
-        CAUSES, Counts, FACTORS, Logged, MISSES_MIN, Memory, NameLog, Period, REAL_SIZE, ScannedKey,
-        Simulation,
+        CAUSES, Counts, FACTORS, Logged, MISSES_MIN, Memory, NameLog, Period, REAL_SIZE, Simulation,
     };
 }
 
@@ -37,6 +36,7 @@ pub use base::time_shift::TimeShift;
 pub use base::{End, switch_point};
 pub use command::hyperloglog_self_test;
 pub use command::keyspace::KeysProgress;
+pub use engine::cursor::{Cursor, ScannedKey};
 pub use engine::documents::Documents;
 pub use engine::indexes::{SkippedIndexes, check_paths};
 pub use engine::observer::Observer;
@@ -79,7 +79,7 @@ pub use transfer::walk::{Progress, Walk};
 pub use upkeep::accounting::DatabaseUsage;
 pub use upkeep::compaction::Compaction;
 pub use upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
-pub use upkeep::defrag::{Defrag, DefragCounts, DefragStep};
+pub use upkeep::defrag::DefragCounts;
 pub use upkeep::eviction::{Among, Chart, Evicted, Eviction, First, KeysInUse};
 pub use upkeep::expiry::Expired;
 

@@ -16,6 +16,7 @@ use super::{CommandError, Handled};
 use crate::base::rng::Rng;
 use crate::base::work;
 use crate::engine::Engine;
+use crate::engine::cursor::Cursor;
 use crate::engine::report::Report;
 use crate::store::context::Context;
 use crate::store::entry::{Entry, ValueRef};
@@ -94,55 +95,50 @@ pub(crate) fn keys(
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
     let mark = reply.deferred_array();
-    let mut progress = KeysProgress::default();
-    while progress.step(engine, cx, db, args.at(1), reply) == Ok(true) {}
+    let mut progress = KeysProgress::new(db);
+    while progress.step(engine, cx, args.at(1), reply) == Ok(true) {}
     reply.finish_array(mark, progress.found);
     Ok(())
 }
 
 /// A KEYS command between two steps. It finds each key once that exists from the first step to the last.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub struct KeysProgress {
-    slot: usize,
-    cursor: u64,
+    cursor: Cursor,
     /// How many keys it has written.
     pub found: usize,
 }
 
 impl KeysProgress {
+    /// Before the first key of a database.
+    pub fn new(db: usize) -> Self {
+        Self { cursor: Cursor::in_database(db, 0, 0), found: 0 }
+    }
+
     /// Writes the matches among the next few keys, and returns whether more are left. Only [`OnBusy::Defer`] causes conflicts.
     pub fn step(
         &mut self,
         engine: &Engine,
         cx: &Context<'_>,
-        db: usize,
         pattern: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, Conflict> {
         let _step = work::Step::begin("KEYS");
-        let next = engine.occupied(db, self.slot).next();
-        let Some(slot) = next.filter(|_| !reply.is_cut()) else { return Ok(false) };
-        let data = match cx.on_busy {
-            OnBusy::Defer if engine.is_open(slot) => {
-                let place = Place { db, slot };
-                let locked = engine.slot(place).lock(cx.on_busy, engine.all_but(cx.holder));
-                Some(locked.ok_or(Conflict(Cause::Slot(place)))?)
-            }
-            OnBusy::Defer | OnBusy::Wait => engine.open_slot(db, slot),
+        let Some((place, cell)) = self.cursor.seek(engine).filter(|_| !reply.is_cut()) else {
+            return Ok(false);
         };
-        let data = data.filter(|data| data.gate == Gate::Open);
-        if data.is_none() || slot.index() != self.slot {
-            self.cursor = 0;
-        }
-        if let Some(data) = data {
-            for entry in data.next_entries(engine.hash(), &mut self.cursor) {
-                if alive(entry, cx) && glob::matches(pattern, entry.key(), Case::Sensitive) {
-                    reply.bulk(entry.key());
-                    self.found += 1;
-                }
+        let data = match cx.on_busy {
+            OnBusy::Defer if engine.is_open(place.slot) => Some(
+                cell.lock(OnBusy::Defer, engine.all_but(cx.holder)).ok_or(Conflict(Cause::Slot(place)))?,
+            ),
+            OnBusy::Defer | OnBusy::Wait => engine.open_slot(place.db, place.slot),
+        };
+        self.cursor.read(engine, data.as_deref().filter(|data| data.gate == Gate::Open), |entry| {
+            if alive(entry, cx) && glob::matches(pattern, entry.key(), Case::Sensitive) {
+                reply.bulk(entry.key());
+                self.found += 1;
             }
-        }
-        self.slot = slot.index() + usize::from(self.cursor == 0);
+        });
         Ok(true)
     }
 }
@@ -178,36 +174,24 @@ pub(crate) fn randomkey(
     Ok(())
 }
 
-/// Where a SCAN stands: a slot, and a cursor within its table. As text it is one number that is 0 at the end.
+const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
+const _: () = assert!(CURSOR_BITS + SLOT_BITS <= f64::MANTISSA_DIGITS);
+
+/// A cursor as SCAN shows it.
 ///
-/// Clients keep that number in a double, so it has at most 53 bits. The table's cursor is stored bit-reversed: its low bits are
+/// Clients keep that number in a double, so it has at most 53 bits. The bucket is stored bit-reversed: its low bits are
 /// zero unless the slot is huge, so the number also survives the 14 digits of Lua's `tostring`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Cursor {
-    slot: usize,
-    bucket: u64,
+fn encode_cursor(cursor: Cursor) -> u64 {
+    reversed(cursor.bucket()) << SLOT_BITS | cursor.slot() as u64
 }
 
-impl Cursor {
-    const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
-
-    fn from_number(number: u64) -> Self {
-        Self {
-            slot: (number & (u64::from(SLOT_COUNT) - 1)) as usize,
-            bucket: Self::reversed(number >> Self::SLOT_BITS),
-        }
-    }
-
-    fn number(self) -> u64 {
-        Self::reversed(self.bucket) << Self::SLOT_BITS | self.slot as u64
-    }
-
-    fn reversed(bucket: u64) -> u64 {
-        bucket.reverse_bits() >> (u64::BITS - CURSOR_BITS)
-    }
+fn decode_cursor(db: usize, number: u64) -> Cursor {
+    Cursor::in_database(db, (number % u64::from(SLOT_COUNT)) as usize, reversed(number >> SLOT_BITS))
 }
 
-const _: () = assert!(CURSOR_BITS + Cursor::SLOT_BITS <= f64::MANTISSA_DIGITS);
+fn reversed(bucket: u64) -> u64 {
+    bucket.reverse_bits() >> (u64::BITS - CURSOR_BITS)
+}
 
 /// Goes on until it has looked at as many keys as were asked for. Empty slots are passed over without limit, as there
 /// are only so many: a small database is returned whole, as by Redis.
@@ -218,27 +202,17 @@ pub(crate) fn scan(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let mut cursor = Cursor::from_number(scan::cursor(args.at(1))?);
+    let mut cursor = decode_cursor(db, scan::cursor(args.at(1))?);
     let options = ScanOptions::parse(args.skip(2), Scanned::Keys)?;
     let mut page = Page::new(&options, reply);
     while !page.is_full() {
-        let Some(slot) = report.engine.occupied(db, cursor.slot).next() else {
-            cursor.slot = usize::from(SLOT_COUNT);
-            break;
+        let Some((place, _)) = cursor.seek(report.engine) else {
+            page.finish(0);
+            return Ok(());
         };
-        if slot.index() != cursor.slot {
-            cursor = Cursor { slot: slot.index(), bucket: 0 };
-        }
-        cursor.bucket =
-            scan_slot(report, cx, Place { db, slot }, cursor.bucket, &mut page, &options).unwrap_or(0);
-        if cursor.bucket == 0 {
-            cursor.slot += 1;
-        }
+        cursor.advance(scan_slot(report, cx, place, cursor.bucket(), &mut page, &options).unwrap_or(0));
     }
-    if cursor.slot == usize::from(SLOT_COUNT) {
-        cursor = Cursor { slot: 0, bucket: 0 };
-    }
-    page.finish(cursor.number());
+    page.finish(if cursor.slot() < SLOT_COUNT.into() { encode_cursor(cursor) } else { 0 });
     Ok(())
 }
 
@@ -385,8 +359,8 @@ mod tests {
 
     #[test]
     fn cursors_carry_their_slot() {
-        let cursor = Cursor { slot: 12_345, bucket: 77 };
-        assert_eq!(Cursor::from_number(cursor.number()), cursor);
+        let cursor = Cursor::in_database(2, 12_345, 77);
+        assert_eq!(decode_cursor(2, encode_cursor(cursor)), cursor);
     }
 
     #[test]

@@ -15,9 +15,6 @@ use crate::engine::{Engine, Removed, flush_locked};
 use crate::store::context::Context;
 use crate::store::slot::{Gate, Place};
 
-/// How many buckets one call of [`Engine::scan_slot`] visits.
-const SCAN_BUCKETS: usize = 32;
-
 impl Engine {
     /// Removes the keys of a slot whose gate is shut, in all databases; how many there were. None are removed if it is open. In
     /// a turn, as any command; the locks are held for no longer than by one, however many keys there are, which are
@@ -46,20 +43,6 @@ impl Engine {
         self.hash().reclaim.tables(slots.into_iter().map(clear).collect());
         self.tell_observer(|observer| observer.slot_changed(slot));
         self.serve_anew(cx, slot);
-    }
-
-    /// The next few names in a slot, its gate open or shut, as SCAN shows them. The cursor is 0 again after the last.
-    pub fn scan_slot(&self, db: usize, slot: Slot, cursor: &mut u64) -> Vec<Vec<u8>> {
-        let mut keys = Vec::new();
-        let Some(cell) = self.existing_slot(Place { db, slot }) else { return keys };
-        let data = cell.force_lock();
-        for _ in 0..SCAN_BUCKETS {
-            *cursor = data.scan(*cursor, |entry| keys.push(entry.key().to_vec()));
-            if *cursor == 0 {
-                break;
-            }
-        }
-        keys
     }
 
     /// How many keys a slot has in all databases, its gate open or shut, with what `at` says at that moment.

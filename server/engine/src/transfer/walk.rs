@@ -19,7 +19,6 @@
 
 mod large;
 mod long;
-mod sizes;
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -263,12 +263,12 @@ impl Schedule {
         } else if self.may_train(signals, now, is_awaited) {
             self.train(engine, db, now);
         } else if signals.has_excess(hot_max) {
-            self.sweep = Some((Sweep::new(Goal::Free, signals), Urgency::Awaited));
+            self.sweep = Some((Sweep::new(Goal::Free, db, signals), Urgency::Awaited));
         } else if now >= self.next_sweep && signals.uncompressed.load(Relaxed) > 0 {
-            self.sweep = Some((Sweep::new(Goal::Cool, signals), Urgency::Routine));
+            self.sweep = Some((Sweep::new(Goal::Cool, db, signals), Urgency::Routine));
         } else if is_awaited && self.recompression.is_some() {
             self.recompressed_at = now;
-            self.recompress(engine, db, database);
+            self.recompress(engine, database);
         } else {
             self.drop_unused_dictionary(database);
             return next != phase;
@@ -298,7 +298,7 @@ impl Schedule {
     fn continue_sweep(&mut self, engine: &Engine, db: usize, now: u64, hot_max: u64) {
         let Some((sweep, _)) = &mut self.sweep else { return };
         let saved = engine.compression_stats().saved_bytes();
-        let has_more = sweep.step(engine, db, hot_max, None);
+        let has_more = sweep.step(engine, hot_max, None);
         let has_saved = engine.compression_stats().saved_bytes() > saved;
         self.futile_steps = if has_saved || !has_more { 0 } else { self.futile_steps.saturating_add(1) };
         if !has_more {
@@ -343,22 +343,22 @@ impl Schedule {
             } else {
                 Urgency::Routine
             };
-            self.sweep = Some((Sweep::new(Goal::Convert, signals), urgency));
+            self.sweep = Some((Sweep::new(Goal::Convert, db, signals), urgency));
         }
         self.size = outcome.size;
         self.is_growing = outcome.size > size / 4 * 5;
-        self.recompression = outcome.shrinks.then(|| Sweep::new(Goal::Free, signals));
+        self.recompression = outcome.shrinks.then(|| Sweep::new(Goal::Free, db, signals));
         signals.written.fetch_sub(written, Relaxed);
     }
 
-    fn recompress(&mut self, engine: &Engine, db: usize, database: &Database) {
+    fn recompress(&mut self, engine: &Engine, database: &Database) {
         if self.dense.is_none() {
             let dense = Encoder::new(&database.encoder.read().dictionary, DENSE);
             let charge = CodecCharge::new(dense.as_ref().map_or(0, Encoder::table_bytes));
             self.dense = dense.zip(Some(charge));
         }
         if let Some(sweep) = &mut self.recompression
-            && !sweep.step(engine, db, 0, self.dense.as_ref().map(|(dense, _)| dense))
+            && !sweep.step(engine, 0, self.dense.as_ref().map(|(dense, _)| dense))
         {
             self.recompression = None;
         }

@@ -1,27 +1,23 @@
 //! Defragmentation: moving keys and values out of sparse pages, so that the allocator can return those to the system.
 //!
-//! A cycle walks all slots twice ([`pass`]), in steps that hold one slot's lock for a bounded effort and never wait for it.
+//! A walk offers all blocks to a [`Pass`], in steps that hold one slot's lock for a bounded effort.
 //! Only addresses change, so a step needs no execution guard and has no effects. The caller decides when steps run.
 
 use crate::base::defrag_pass::Pass;
 use crate::base::work;
 use crate::engine::Engine;
+use crate::engine::cursor::Cursor;
 use crate::engine::locked::Guard;
 use crate::store::slot::{Place, SlotRef};
 use crate::store::table::Position;
 
 /// What a step of a [`Defrag`] came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DefragStep {
+pub(super) enum DefragStep {
     /// There is more to do.
     More,
     /// A slot was locked, and is left out.
     Locked,
-    /// The pages are counted, and the next steps move blocks.
-    Counted {
-        /// The free bytes in sparse pages.
-        sparse_bytes: u64,
-    },
     /// The cycle is over.
     Done,
 }
@@ -60,12 +56,12 @@ pub(super) enum Scope {
 
 /// One cycle of defragmentation.
 #[derive(Debug, Default)]
-pub struct Defrag {
+pub(super) struct Defrag {
     pub(super) pass: Pass,
     pub(super) scope: Scope,
-    db: usize,
-    /// The lowest slot that is not finished.
-    slot: usize,
+    cursor: Cursor,
+    /// The slot that the following fields are about.
+    place: Option<Place>,
     within: Position,
     /// How many blocks of the table or key there are behind.
     blocks: usize,
@@ -83,24 +79,14 @@ impl Defrag {
         effort: usize,
         lock: impl FnOnce(SlotRef<'e>) -> Option<Guard<'e>>,
     ) -> DefragStep {
-        if self.db == engine.databases() {
-            if self.pass.is_moving() {
-                return DefragStep::Done;
-            }
-            self.db = 0;
-            return DefragStep::Counted { sparse_bytes: self.pass.begin_moving() };
-        }
-        let existing = |slot| Some((slot, engine.existing_slot(Place { db: self.db, slot })?));
-        let Some((slot, cell)) = engine.occupied(self.db, self.slot).find_map(existing) else {
-            self.db = engine.databases.used_from(self.db + 1).next().map_or(engine.databases(), |(db, _)| db);
-            self.go_to(0);
-            return DefragStep::More;
-        };
-        if slot.index() != self.slot {
-            self.go_to(slot.index());
+        let Some((place, cell)) = self.cursor.seek(engine) else { return DefragStep::Done };
+        if self.place.replace(place) != Some(place) {
+            self.within = Position::default();
+            self.blocks = 0;
+            self.has_moved = false;
         }
         let Some(mut data) = lock(cell) else {
-            self.go_to(slot.index() + 1);
+            self.cursor.skip_slot();
             return DefragStep::Locked;
         };
         let _step = work::Step::with_budget("defragmentation", effort);
@@ -116,26 +102,21 @@ impl Defrag {
             if std::mem::take(&mut self.has_moved) {
                 self.key_hits += u64::from(part.is_key());
             } else {
-                self.key_misses += u64::from(part.is_key() && self.pass.is_moving());
+                self.key_misses += u64::from(part.is_key());
             }
             match self.scope {
                 Scope::Everything => self.within.advance(),
                 Scope::Tables => self.within.skip_segment(),
             }
         }
-        self.go_to(slot.index() + 1);
+        self.cursor.skip_slot();
         DefragStep::More
     }
 
     pub(super) fn restart(&mut self, scope: Scope) {
         self.scope = scope;
-        self.db = 0;
-        self.go_to(0);
-    }
-
-    fn go_to(&mut self, slot: usize) {
-        (self.slot, self.within, self.blocks) = (slot, Position::default(), 0);
-        self.has_moved = false;
+        self.cursor = Cursor::ALL;
+        self.place = None;
     }
 
     /// What was done since the last call.

@@ -19,12 +19,12 @@ use nuthatch_proto::ids::Timestamp;
 
 pub use self::names::{Logged, NameLog};
 use self::records::{RECORD_BYTES, Record, Records, Status};
-pub use self::walk::ScannedKey;
 pub use self::window::{Counts, Period};
 use self::window::{LENGTH_MAX_MS, Mark, Window};
 use super::eviction::{Among, Eviction, Rules};
 use crate::base::rng::Rng;
 use crate::engine::Engine;
+use crate::engine::cursor::Cursor;
 use crate::store::mark::{OnBusy, Respect};
 use crate::store::slot::{Gate, Place};
 use crate::store::trace::{Action, Event, Item, KeyId, Queue};
@@ -74,8 +74,8 @@ pub struct Memory {
 
 #[derive(Debug, Clone, Copy)]
 enum Phase {
-    /// The stored keys are being read, from this database and slot on. No cache evicts yet.
-    Seeding(usize, usize),
+    /// The stored keys are being read, from here on. No cache evicts yet.
+    Seeding(Cursor),
     /// Since that time.
     Running(Timestamp),
 }
@@ -116,7 +116,7 @@ impl Simulation {
         let rules =
             eviction.map(|eviction| Rules { eviction, uses: hash.uses(0), counting: hash.tuned.counting() });
         let simulation = Self {
-            phase: Phase::Seeding(0, 0),
+            phase: Phase::Seeding(Cursor::ALL),
             stride: STRIDE_MIN,
             records: Records::new(RECORDS_MAX.min(record_bytes / RECORD_BYTES), rules),
             among: eviction.map_or(Among::All, |eviction| eviction.among),
@@ -167,19 +167,13 @@ impl Simulation {
         engine.hash().trace.set_bounds(self.key_bound(), self.reads.bound());
     }
 
-    /// Adds the stored keys of some slots. Returns false if no slot was left.
-    fn seed(&mut self, engine: &Engine, first_db: usize, first_slot: usize, now: Timestamp) -> bool {
-        let Some((db, _)) = engine.databases.used_from(first_db).next() else { return false };
-        self.phase = Phase::Seeding(db + 1, 0);
-        for (read, slot) in engine.occupied(db, first_slot).enumerate() {
-            if read == SLOTS_PER_STEP {
-                self.phase = Phase::Seeding(db, slot.index());
-                break;
-            }
+    /// Adds the stored keys of some slots. Returns whether any slot is left.
+    fn seed(&mut self, engine: &Engine, mut cursor: Cursor, now: Timestamp) -> bool {
+        for _ in 0..SLOTS_PER_STEP {
+            let Some((Place { db, .. }, slot)) = cursor.seek(engine) else { break };
+            cursor.skip_slot();
             // The keys of a busy slot are added when they are used.
-            let data = engine
-                .existing_slot(Place { db, slot })
-                .and_then(|slot| slot.lock(OnBusy::Defer, Respect::Nobody));
+            let data = slot.lock(OnBusy::Defer, Respect::Nobody);
             let Some(data) = data.filter(|data| data.gate == Gate::Open) else { continue };
             engine.visit_below(db, &data, self.key_bound(), |key, entry| {
                 if self.records.find(key).is_none() {
@@ -191,7 +185,8 @@ impl Simulation {
             });
         }
         self.set_bounds(engine);
-        true
+        self.phase = Phase::Seeding(cursor);
+        cursor.seek(engine).is_some()
     }
 
     /// Ends the seeding, and starts the period.
@@ -212,8 +207,8 @@ impl Simulation {
         self.now.time = now;
         self.now.counts.reads = self.now.counts.reads.max(hits + misses);
         self.now.counts.misses = self.now.counts.misses.max(misses);
-        if let Phase::Seeding(db, slot) = self.phase {
-            if !self.seed(engine, db, slot, now) {
+        if let Phase::Seeding(cursor) = self.phase {
+            if !self.seed(engine, cursor, now) {
                 self.begin();
             }
             return;

@@ -36,7 +36,7 @@ pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWrite
         Some(Progress::Keys(keys)) => keys,
         _ => Box::new(Keys {
             stepper: Stepper::new(),
-            progress: KeysProgress::default(),
+            progress: KeysProgress::new(batch.session.db),
             reply: Vec::new(),
             capacity: FIRST_CAPACITY,
             spent: Duration::ZERO,
@@ -111,7 +111,7 @@ fn advance(
     let (progress_before, reply_before) = (keys.progress, matches.mark());
     let has_more = keys
         .progress
-        .step(&batch.env.thread.node.engine, &cx, batch.session.db, pattern, &mut matches)
+        .step(&batch.env.thread.node.engine, &cx, pattern, &mut matches)
         .map_err(|conflict| Stop::Wait(conflict.into()))?;
     if matches.written() > reply.remaining() {
         return Ok(false);

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use nuthatch_cluster::topology::Layout;
-use nuthatch_engine::{RdbReader, write_saved_key};
+use nuthatch_engine::{Cursor, RdbReader, write_saved_key};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;
@@ -113,7 +113,7 @@ fn delete_departed(node: &Node, cluster: &MetadataHandle) {
     let departed = Vec::from_iter(Slot::all().filter(|&slot| has_departed(slot)));
     drop(guard);
     for slot in departed {
-        let (mut db, mut cursor) = (0, 0);
+        let mut cursor = Cursor::in_slot(slot, 0..node.engine.databases()).including_shut();
         loop {
             // Without replicas the slot must leave the set all the same, or its keys would stay.
             let _ = wait_while(node, || feed.has_deferred_much()).and_then(|()| wait_for_readers(node));
@@ -121,17 +121,15 @@ fn delete_departed(node: &Node, cluster: &MetadataHandle) {
             if !has_departed(slot) {
                 break;
             }
-            if db == node.engine.databases() || check_wanted(node).is_err() {
+            let mut keys = Vec::new();
+            let db = cursor.step(&node.engine, |key| keys.push(key.name().to_vec()));
+            let Some(db) = db.filter(|_| check_wanted(node).is_ok()) else {
                 feed.slots.remove(slot);
                 break;
-            }
-            let keys = node.engine.scan_slot(db, slot, &mut cursor);
+            };
             if !keys.is_empty() {
                 let names = keys.iter().map(Vec::as_slice);
                 feed.say(db, &Vec::from_iter([&b"UNLINK"[..]].into_iter().chain(names)));
-            }
-            if cursor == 0 {
-                db += 1;
             }
         }
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nuthatch_engine::Engine;
 use nuthatch_engine::value::Kind;
+use nuthatch_engine::{Cursor, Engine, ScannedKey};
 use parking_lot::Mutex;
 
 use crate::sys::clock;
@@ -61,19 +61,21 @@ impl KeySizes {
 }
 
 fn scan(engine: &Engine) -> Fields {
-    let mut fields = Vec::new();
-    for db in engine.used_databases() {
-        let mut histograms = NAMES.map(|(kind, name)| (kind, name, BTreeMap::<_, u64>::new()));
-        engine.visit_lengths(db, |kind, len| {
-            if let Some((.., bins)) = histograms.iter_mut().find(|(own, ..)| *own == kind) {
-                *bins.entry(len.checked_ilog2()).or_default() += 1;
-            }
-        });
-        for (_, name, bins) in histograms.iter().filter(|(.., bins)| !bins.is_empty()) {
-            let bins: Vec<_> =
-                bins.iter().map(|(power, count)| format!("{}={count}", label(*power))).collect();
-            fields.push((format!("db{db}_distrib_{name}"), bins.join(",")));
+    // By database and position in `NAMES`.
+    let mut histograms = BTreeMap::<_, BTreeMap<_, u64>>::new();
+    let mut count = |key: ScannedKey<'_>| {
+        if let Some((kind, len)) = key.length()
+            && let Some(index) = NAMES.iter().position(|(own, _)| *own == kind)
+        {
+            *histograms.entry((key.db(), index)).or_default().entry(len.checked_ilog2()).or_default() += 1;
         }
+    };
+    let mut cursor = Cursor::ALL;
+    while cursor.step(engine, &mut count).is_some() {}
+    let mut fields = Vec::new();
+    for ((db, index), bins) in histograms {
+        let bins: Vec<_> = bins.iter().map(|(power, count)| format!("{}={count}", label(*power))).collect();
+        fields.push((format!("db{db}_distrib_{}", NAMES[index].1), bins.join(",")));
     }
     fields
 }

@@ -15,7 +15,7 @@ fn reads_allocate_no_database() {
     bench.db = 1;
     for command in ["GET a", "HGETALL a", "TTL a", "EXISTS a", "DBSIZE", "SCAN 0", "KEYS *", "RANDOMKEY"] {
         bench.run(command);
-        assert!(!bench.engine.has_database(1), "{command}");
+        assert!(bench.engine.databases.existing(1).is_none(), "{command}");
     }
 }
 

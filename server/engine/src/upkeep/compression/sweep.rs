@@ -9,11 +9,11 @@ use smallvec::SmallVec;
 
 use crate::base::work;
 use crate::engine::Engine;
+use crate::engine::cursor::Cursor;
 use crate::store::codec::Encoder;
 use crate::store::compression::{LENGTHS, Signals};
 use crate::store::entry::{Entry, Heat, Streak};
 use crate::store::mark::{OnBusy, Respect};
-use crate::store::slot::Place;
 
 /// The effort of a step in bytes to compress, and what a look at a bucket or a key counts as.
 const STEP: usize = 64 * 1024;
@@ -30,8 +30,8 @@ pub(super) enum Goal {
 
 pub(super) struct Sweep {
     goal: Goal,
-    slot: usize,
-    cursor: u64,
+    db: usize,
+    cursor: Cursor,
     /// The uncompressed bytes at the start, and those that were left plain for being hot.
     uncompressed: u64,
     kept: u64,
@@ -41,11 +41,11 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    pub(super) fn new(goal: Goal, signals: &Signals) -> Self {
+    pub(super) fn new(goal: Goal, db: usize, signals: &Signals) -> Self {
         Self {
             goal,
-            slot: 0,
-            cursor: 0,
+            db,
+            cursor: Cursor::in_database(db, 0, 0),
             uncompressed: signals.uncompressed.load(Relaxed),
             kept: 0,
             compressed: 0,
@@ -54,11 +54,11 @@ impl Sweep {
     }
 
     /// Returns whether more is left. With `dense`, compresses every string again with that.
-    pub(super) fn step(&mut self, engine: &Engine, db: usize, hot_max: u64, dense: Option<&Encoder>) -> bool {
+    pub(super) fn step(&mut self, engine: &Engine, hot_max: u64, dense: Option<&Encoder>) -> bool {
         // A look at a bucket counts as up to eight entries, even if it is empty.
         let _step = work::Step::with_budget("compression", STEP / LOOK * 8);
         let hash = engine.hash();
-        let database = hash.compression.database(db);
+        let database = hash.compression.database(self.db);
         let current = Arc::clone(&database.encoder.read());
         let retries = self.goal == Goal::Convert;
         let is_due = |entry: &Entry| {
@@ -68,19 +68,17 @@ impl Sweep {
         };
         let mut effort = 0;
         while effort < STEP {
-            let existing = |slot| Some((slot, engine.existing_slot(Place { db, slot })?));
-            let Some((slot, cell)) = engine.occupied(db, self.slot).find_map(existing) else { return false };
-            let place = Place { db, slot };
+            let Some((place, cell)) = self.cursor.seek(engine) else { return false };
             let Some(mut data) = cell.lock(OnBusy::Defer, Respect::Nobody) else { return true };
             let mut due = SmallVec::<[_; 16]>::new();
-            self.cursor = data.scan(if slot.index() == self.slot { self.cursor } else { 0 }, |entry| {
+            let next = data.scan(self.cursor.bucket(), |entry| {
                 self.keys += 1;
                 effort += LOOK;
                 if is_due(entry) {
                     due.extend(data.locate(hash.of(entry.key()), entry.key()));
                 }
             });
-            self.slot = slot.index() + usize::from(self.cursor == 0);
+            self.cursor.advance(next);
             effort += LOOK;
             for position in due {
                 data.change_encoding(hash, place, position, |entry| {

@@ -1,4 +1,4 @@
-//! Finds the keys that the simulation starts with, the names that patterns are learned from, and the sizes of all keys.
+//! Finds the keys that the simulation starts with, and the names that patterns are learned from.
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -11,21 +11,6 @@ use crate::store::slot::{Hashed, Place, SlotData};
 use crate::store::table::CURSOR_BITS;
 use crate::store::trace::KeyId;
 use crate::store::tuning::Uses;
-
-/// A key as a scan sees it.
-#[derive(Debug, Clone, Copy)]
-pub struct ScannedKey<'a> {
-    /// The whole name.
-    pub name: &'a [u8],
-    /// As TYPE names it.
-    pub kind: &'static str,
-    /// As MEMORY USAGE counts them.
-    pub bytes: u64,
-    /// Whether it has an expiry time.
-    pub expires: bool,
-    /// Set if the simulation samples the key.
-    pub sampled: Option<KeyId>,
-}
 
 impl Engine {
     /// Visits the keys of a slot that are below `bound`. `visit` returns the bound for the following keys.
@@ -63,28 +48,6 @@ impl Engine {
             }
         }
         names
-    }
-
-    /// Visits the next hundred or so keys of a slot, and repeats none. Returns the next cursor, or 0 at the end.
-    pub fn scan_keys(
-        &self,
-        db: usize,
-        slot: Slot,
-        mut cursor: u64,
-        mut visit: impl FnMut(ScannedKey<'_>),
-    ) -> u64 {
-        let Some(data) = self.open_slot(db, slot).filter(|data| data.len() > 0) else { return 0 };
-        for entry in data.next_entries(self.hash(), &mut cursor) {
-            let hash = self.hash().of(entry.key());
-            visit(ScannedKey {
-                name: entry.key(),
-                kind: entry.type_name(),
-                bytes: entry.memory_bytes() as u64,
-                expires: entry.deadline().is_some(),
-                sampled: self.hash().trace.samples(hash).then(|| KeyId::new(hash, db)),
-            });
-        }
-        cursor
     }
 
     /// When a key was last used. Unlike `now` less its idle time, it stays the same until the next use.

@@ -12,6 +12,7 @@ use super::words::{self, is};
 use super::{Call, Refusal};
 use crate::admin::{SYNTAX_ERROR, text, wrong_subcommand};
 use crate::telemetry::slot_usage::Cost;
+use nuthatch_engine::Cursor;
 
 /// What is told of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,25 +35,25 @@ const ON_REQUEST: [(&str, Metric); 2] =
 
 /// The memory of a slot with more keys is extrapolated from so many.
 const KEYS_MEASURED: usize = 8192;
-const KEYS_PER_LOCK: usize = 256;
 
 fn memory(call: &Call<'_>, db: usize, slot: Slot) -> u64 {
-    let (engine, count) = (&call.node.engine, call.report.count_keys_in_slot(db, slot));
+    let count = call.report.count_keys_in_slot(db, slot);
     if count == 0 {
         return 0;
     }
-    let (mut cursor, mut keys, mut bytes) = (0, 0, 0);
-    loop {
-        cursor = engine.scan_sizes(db, slot, cursor, KEYS_PER_LOCK, |_, _, size| {
-            (keys, bytes) = (keys + 1, bytes + size)
+    let mut cursor = Cursor::in_slot(slot, db..db + 1);
+    let mut keys = 0;
+    let mut bytes = 0;
+    while keys < KEYS_MEASURED {
+        let step = cursor.step(&call.node.engine, |key| {
+            keys += 1;
+            bytes += key.bytes();
         });
-        if cursor == 0 {
-            return bytes as u64;
-        }
-        if keys >= KEYS_MEASURED {
-            return (bytes as f64 / keys as f64 * count as f64) as u64;
+        if step.is_none() {
+            return bytes;
         }
     }
+    (bytes as f64 / keys as f64 * count as f64) as u64
 }
 
 impl Metric {

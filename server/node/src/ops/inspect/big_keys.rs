@@ -5,8 +5,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use nuthatch_engine::{Cursor, ScannedKey};
 use nuthatch_proto::rpc::BigKey;
-use nuthatch_proto::slot::Slot;
 
 use super::key_groups::KeyGroups;
 use crate::state::Node;
@@ -20,9 +20,7 @@ const TIME_PER_URGENT_STEP: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct BigKeys {
-    db: usize,
-    slot: u16,
-    cursor: u64,
+    cursor: Cursor,
     /// Largest first.
     this_pass: Vec<BigKey>,
     last_pass: Option<Vec<BigKey>>,
@@ -32,33 +30,26 @@ pub(super) struct BigKeys {
 impl BigKeys {
     /// Scans until the pass ends or the time is up.
     pub(super) fn advance(mut self, node: &Node) -> Self {
-        let engine = &node.engine;
         let began = clock::monotonic();
-        let is_at_start = (self.db, self.slot, self.cursor) == (0, 0, 0);
-        if is_at_start || self.groups.has_other_options(node) {
-            (self.db, self.slot, self.cursor) = (0, 0, 0);
+        if self.cursor == Cursor::ALL || self.groups.has_other_options(node) {
+            self.cursor = Cursor::ALL;
             self.this_pass.clear();
             self.groups.begin_pass(node);
         }
         let time = if self.groups.is_due() { TIME_PER_URGENT_STEP } else { TIME_PER_STEP };
-        while self.db < engine.databases() {
-            if began.elapsed() >= time {
-                self.groups.end_step(node, began.elapsed(), false);
-                return self;
-            }
-            let Some(slot) = Slot::new(self.slot).filter(|_| engine.has_database(self.db)) else {
-                (self.db, self.slot) = (self.db + 1, 0);
-                continue;
-            };
-            self.cursor = engine.scan_keys(self.db, slot, self.cursor, |key| {
-                offer(&mut self.this_pass, (self.db, slot), key.name, key.kind, key.bytes);
+        while began.elapsed() < time {
+            let db = self.cursor.step(&node.engine, |key| {
+                offer(&mut self.this_pass, key);
                 self.groups.count(key);
             });
+            if db.is_none() {
+                self.groups.end_step(node, began.elapsed(), true);
+                return Self { last_pass: Some(self.this_pass), groups: self.groups, ..Self::default() };
+            }
             self.groups.count_sampled(node);
-            self.slot += u16::from(self.cursor == 0);
         }
-        self.groups.end_step(node, began.elapsed(), true);
-        Self { last_pass: Some(self.this_pass), groups: self.groups, ..Self::default() }
+        self.groups.end_step(node, began.elapsed(), false);
+        self
     }
 
     pub(super) fn has_seen_all(&self) -> bool {
@@ -66,7 +57,7 @@ impl BigKeys {
     }
 
     pub(super) fn largest(&self) -> Vec<BigKey> {
-        let is_rescanned = |old: &BigKey| (old.db as usize, old.slot) < (self.db, self.slot.into());
+        let is_rescanned = |old: &BigKey| self.cursor.has_passed(old.db as usize, old.slot as usize);
         let is_found =
             |old: &BigKey| self.this_pass.iter().any(|new| (new.db, &new.key) == (old.db, &old.key));
         let earlier = self.last_pass.iter().flatten().filter(|old| !is_rescanned(old) && !is_found(old));
@@ -77,16 +68,18 @@ impl BigKeys {
     }
 }
 
-fn offer(largest: &mut Vec<BigKey>, (db, slot): (usize, Slot), key: &[u8], kind: &str, bytes: u64) {
+fn offer(largest: &mut Vec<BigKey>, key: ScannedKey<'_>) {
+    let bytes = key.bytes();
     if largest.get(KEYS_MAX - 1).is_some_and(|smallest| smallest.bytes >= bytes) {
         return;
     }
+    let name = key.name();
     let key = BigKey {
-        key: key[..key.len().min(KEY_BYTES_MAX)].to_vec().into(),
-        truncated: key.len() > KEY_BYTES_MAX,
-        db: db as u32,
-        slot: slot.number().into(),
-        kind: kind.to_owned(),
+        key: name[..name.len().min(KEY_BYTES_MAX)].to_vec().into(),
+        truncated: name.len() > KEY_BYTES_MAX,
+        db: key.db() as u32,
+        slot: key.slot().number().into(),
+        kind: key.type_name().to_owned(),
         bytes,
     };
     largest.insert(largest.partition_point(|other| other.bytes >= bytes), key);

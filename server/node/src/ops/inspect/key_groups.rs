@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nuthatch_engine::insight::{CAUSES, KeyId, ScannedKey};
+use nuthatch_engine::ScannedKey;
+use nuthatch_engine::insight::{CAUSES, KeyId};
 use nuthatch_proto::rpc::{InsightReport, KeyGroup};
 
 use super::insight::name_bytes;
@@ -114,14 +115,15 @@ impl KeyGroups {
     /// Counts a key. Its slot is locked.
     pub(super) fn count(&mut self, key: ScannedKey<'_>) {
         let Some(pass) = &mut self.this_pass else { return };
-        let group = pass.patterns.group_of(key.name);
+        let group = pass.patterns.group_of(key.name());
+        let bytes = key.bytes();
         let sum = pass.sums.entry(group).or_default();
         sum.keys += 1;
-        sum.bytes += key.bytes;
-        if !key.expires {
-            sum.permanent_bytes += key.bytes;
+        sum.bytes += bytes;
+        if !key.expires() {
+            sum.permanent_bytes += bytes;
         }
-        self.sampled.extend(key.sampled.map(|id| (id, group, key.bytes)));
+        self.sampled.extend(key.sampled().map(|id| (id, group, bytes)));
     }
 
     /// Asks the simulation which of the last keys were read. No slot is locked.
