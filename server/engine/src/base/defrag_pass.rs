@@ -1,7 +1,4 @@
-//! One walk over the allocations of the data: it counts them by page, or moves those in sparse pages.
-//!
-//! The slabs say which of them are to be emptied. With another allocator, a first walk adds up the live bytes of each page. The second
-//! copies every block of a sparse page, and keeps a page once it has received a block.
+//! One walk over the allocations of the data. It moves the blocks of the slabs that are to be emptied.
 //!
 //! Values offer their blocks in a fixed order. A value that takes more than one step resumes by skipping as many blocks as it
 //! has offered. If it changed in between, some blocks are missed or offered twice, which costs nothing but precision.
@@ -9,34 +6,18 @@
 use std::collections::VecDeque;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use hashbrown::HashSet;
 use nuthatch_slab::{BLOCK_MAX, SLAB, movable};
 
-use crate::base::size_class::size_class;
 use crate::base::work;
 
 /// Copying so many bytes takes about as long as looking at a block.
 const BYTES_PER_EFFORT: usize = 256;
 
-/// A page is sparse if more than this part of it is free.
-const SPARSE_PART: u32 = 16;
-
-fn page(address: *const u8) -> usize {
-    address.addr() & !(SLAB - 1)
-}
-
-/// What a page holds.
-#[derive(Debug, Default, Clone, Copy)]
-struct Page {
-    live: u32,
-    capacity: u32,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Pass {
-    /// By address. While blocks move: only the pages that are to be emptied.
-    pages: HashMap<usize, Page, FixedState>,
-    is_moving: bool,
+    /// The addresses of the slabs that are to be emptied.
+    slabs: HashSet<usize, FixedState>,
     /// How much more may be done before the slot's lock is released.
     effort: usize,
     /// How many of the next blocks an earlier step has seen.
@@ -54,28 +35,17 @@ pub(crate) struct Pass {
 impl Pass {
     /// Empties the slabs that are [added](Self::add_slab).
     pub(crate) fn draining(is_stray: fn(usize) -> bool) -> Self {
-        Self { is_moving: true, effort: usize::MAX, is_stray: Some(is_stray), ..Self::default() }
+        Self { effort: usize::MAX, is_stray: Some(is_stray), ..Self::default() }
     }
 
     /// By any address within it.
     pub(crate) fn add_slab(&mut self, address: usize) {
-        self.pages.insert(address & !(SLAB - 1), Page::default());
+        self.slabs.insert(address & !(SLAB - 1));
     }
 
     #[cfg(test)]
     pub(crate) fn moving_everything() -> Self {
         Self::draining(|_| true)
-    }
-
-    pub(crate) fn is_moving(&self) -> bool {
-        self.is_moving
-    }
-
-    /// Ends the counting. Returns the free bytes in sparse pages, which is the most that moving can gain.
-    pub(crate) fn begin_moving(&mut self) -> u64 {
-        self.pages.retain(|_, page| page.live < page.capacity - page.capacity / SPARSE_PART);
-        self.is_moving = true;
-        self.pages.values().map(|page| u64::from(page.capacity - page.live)).sum()
     }
 
     pub(crate) fn grant(&mut self, effort: usize) {
@@ -99,9 +69,9 @@ impl Pass {
         self.is_cut.then_some(self.position)
     }
 
-    /// Offers a block of `size` bytes, by any address within it. `relocate` copies it and returns the new address.
+    /// Offers a block of `size` bytes, by any address within it. `relocate` copies it.
     #[inline]
-    pub(crate) fn block(&mut self, address: *const u8, size: usize, relocate: impl FnOnce() -> *const u8) {
+    pub(crate) fn block(&mut self, address: *const u8, size: usize, relocate: impl FnOnce()) {
         work::visit(1);
         if self.skip > 0 {
             self.skip -= 1;
@@ -115,17 +85,8 @@ impl Pass {
         if !(1..=BLOCK_MAX).contains(&size) {
             return;
         }
-        if !self.is_moving {
-            let class = size_class(size) as u32;
-            let empty = || Page { live: 0, capacity: SLAB as u32 / class * class };
-            let page = self.pages.entry(page(address)).or_insert_with(empty);
-            page.live = page.live.saturating_add(class);
-        } else if self.must_move(address) {
-            let moved = movable(relocate);
-            // A slab that is being drained receives no block.
-            if self.is_stray.is_none() {
-                self.pages.remove(&page(moved));
-            }
+        if self.must_move(address) {
+            movable(relocate);
             self.effort = self.effort.saturating_sub(size / BYTES_PER_EFFORT);
             self.moved += 1;
         } else {
@@ -134,13 +95,13 @@ impl Pass {
     }
 
     pub(crate) fn must_move(&self, address: *const u8) -> bool {
-        self.pages.contains_key(&page(address))
+        self.slabs.contains(&(address.addr() & !(SLAB - 1)))
             || self.is_stray.is_some_and(|is_stray| is_stray(address.addr()))
     }
 
     /// Stands for a block that is absent or cannot move.
     pub(crate) fn no_block(&mut self) {
-        self.block(std::ptr::null(), 0, std::ptr::null);
+        self.block(std::ptr::null(), 0, || {});
     }
 
     /// Has `visit` offer exactly one block for each index below `len`. Skipping takes no time.
@@ -161,7 +122,6 @@ impl Pass {
             let mut new = Vec::with_capacity(vec.capacity());
             new.append(vec);
             *vec = new;
-            vec.as_ptr().cast()
         });
     }
 
@@ -170,7 +130,6 @@ impl Pass {
             let mut new = VecDeque::with_capacity(deque.capacity());
             new.append(deque);
             *deque = new;
-            deque.as_slices().0.as_ptr().cast()
         });
     }
 
@@ -186,7 +145,6 @@ impl Pass {
             let mut new = Box::new(empty(boxed));
             std::mem::swap(&mut *new, &mut **boxed);
             *boxed = new;
-            std::ptr::from_ref::<T>(boxed).cast()
         });
     }
 }
@@ -197,27 +155,16 @@ mod tests {
 
     use super::*;
 
-    const PAGE: usize = 64 * 1024;
-
     #[test]
-    fn only_blocks_of_sparse_pages_move_and_a_page_that_receives_one_stays() {
-        let blocks = |page: usize, count: usize| (0..count).map(move |index| page * PAGE + index * 1024);
-        let all: Vec<_> = blocks(1, 60).chain(blocks(2, 10)).chain(blocks(3, 5)).collect();
-        let mut pass = Pass::default();
-        pass.grant(usize::MAX);
-        for &address in &all {
-            pass.block(without_provenance(address), 1000, || panic!("nothing moves while it counts"));
-        }
-        assert_eq!(pass.begin_moving(), (54 + 59) * 1024);
+    fn only_blocks_of_added_slabs_and_strays_move() {
+        let mut pass = Pass::draining(|address| address >= 4 * SLAB);
+        pass.add_slab(2 * SLAB + 100);
         let mut moved = Vec::new();
-        for &address in &all {
-            pass.block(without_provenance(address), 1000, || {
-                moved.push(address);
-                without_provenance(3 * PAGE + 8192)
-            });
+        for address in [SLAB, 2 * SLAB, 3 * SLAB - 1024, 3 * SLAB, 4 * SLAB] {
+            pass.block(without_provenance(address), 1000, || moved.push(address));
         }
-        assert_eq!(moved, blocks(2, 10).collect::<Vec<_>>());
-        assert_eq!((pass.moved, pass.kept), (10, 65));
+        assert_eq!(moved, [2 * SLAB, 3 * SLAB - 1024, 4 * SLAB]);
+        assert_eq!((pass.moved, pass.kept), (3, 2));
     }
 
     #[test]
@@ -227,10 +174,7 @@ mod tests {
         while let Some(from) = position {
             pass.grant(3);
             let mut offer = |pass: &mut Pass, name: usize| {
-                pass.block(without_provenance(PAGE), 16, || {
-                    seen.push(name);
-                    without_provenance(PAGE)
-                });
+                pass.block(without_provenance(SLAB), 16, || seen.push(name));
             };
             position = pass.resume(from, |pass| {
                 offer(pass, 0);

@@ -703,14 +703,13 @@ impl Entry {
             .filter(|_| usable_size(shape.layout().size()) == block.len())
     }
 
-    /// Moves the entry to a new allocation, and returns that.
-    pub(crate) fn relocate(&mut self) -> *const u8 {
+    /// Moves the entry to a new allocation.
+    pub(crate) fn relocate(&mut self) {
         let had_fields = self.header().form & FIELD_DEADLINES;
         self.rebuild(None, self.deadline());
         // The slot has counted the flag as it was noted.
         let header = self.header();
         self.write_header(Header { form: header.form & !FIELD_DEADLINES | had_fields, ..header });
-        self.address()
     }
 
     /// Offers its allocations to a pass of defragmentation.

@@ -74,7 +74,6 @@ impl<T> Boxed<T> {
                 new.write(old.assume_init_read());
             }
             self.0 = Address::new(Box::into_raw(new).cast(), Layout::new::<T>());
-            self.0.get()
         });
         within(self, pass);
     }
@@ -182,10 +181,7 @@ impl Bytes {
     }
 
     pub(super) fn defrag(&mut self, pass: &mut Pass) {
-        pass.block(self.as_ptr(), self.capacity(), || {
-            *self = self.clone();
-            self.as_ptr()
-        });
+        pass.block(self.as_ptr(), self.capacity(), || *self = self.clone());
     }
 }
 

@@ -138,8 +138,7 @@ pub(super) fn defrag(groups: &mut BTreeMap<Box<[u8]>, Box<Group>>, pass: &mut Pa
         Some(address) => {
             pass.block(address, (count * size_of::<Pending>()).min(nuthatch_slab::BLOCK_MAX), || {
                 *groups = groups.clone();
-                std::ptr::null()
-            })
+            });
         }
         None => pass.no_block(),
     }
