@@ -11,6 +11,7 @@ pub(crate) mod compression;
 pub(crate) mod daemon;
 pub(crate) mod data_clock;
 pub(crate) mod defrag;
+pub(crate) mod duty_cycle;
 pub(crate) mod failpoints;
 pub(crate) mod freeing;
 mod full_memory;

@@ -16,6 +16,7 @@ use crate::admin::search::SLICE;
 use crate::ops::indexes;
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
+use crate::sys::duty_cycle::DutyCycle;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::workers::{DeferredRequest, RELEASED};
 use crate::sys::{allocator, clock, headroom, timer};
@@ -29,8 +30,8 @@ const EXPIRE_EVERY: Duration = timer::GRID;
 /// The same on a replica of a cluster, where no key expires or is evicted.
 const REPLICA_EVERY: Duration = timer::GRID.saturating_mul(4);
 
-/// Work that is behind gets this part of the time that the connections have just taken, so that it keeps up with a flood of writes.
-const SHARE: u32 = 3;
+/// Work that is behind grows with the time that the connections have just taken, so that it keeps up with a flood of writes.
+const DUTY: DutyCycle = DutyCycle::percent(25);
 const SLICE_MAX: Duration = Duration::from_millis(5);
 
 /// How many keys it removes before it lets the connections run again.
@@ -76,7 +77,7 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
             if !is_behind {
                 break;
             }
-            slice = Some(SLICE_MAX.min(serve_connections(&mut stalls).await / SHARE));
+            slice = Some(SLICE_MAX.min(DUTY.work_after(serve_connections(&mut stalls).await)));
             if clock::monotonic() >= next_round {
                 break;
             }

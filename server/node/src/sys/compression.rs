@@ -12,10 +12,13 @@ use nuthatch_config::MemoryRules;
 use nuthatch_engine::{Compressor, Demand, Engine, Pressure};
 use parking_lot::Mutex;
 
+use super::duty_cycle::DutyCycle;
 use super::memory::{self, BUDGET};
 use super::{clock, headroom};
 
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Writers that wait for memory end a pause early.
+pub(super) const DUTY: DutyCycle = DutyCycle::percent(50);
 /// Loaded data is recompressed until this part of the limit is free, so that the first client evicts nothing.
 const LOAD_MARGIN: u64 = 256;
 /// An estimate is reused for this long, and for ten times as long as it took.

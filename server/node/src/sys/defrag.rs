@@ -16,6 +16,7 @@ use nuthatch_engine::{Compaction, DefragCounts, Engine};
 use nuthatch_slab::{Drain, Draining, SLAB};
 use parking_lot::Mutex;
 
+use super::duty_cycle::DutyCycle;
 use super::slabs::{self, SLABS};
 use super::workers::yield_to_requests;
 use super::{allocator, clock, memory};
@@ -209,7 +210,7 @@ impl Scheduler {
         if releases {
             SLABS.release_some(u64::MAX);
         }
-        let pause = clock::thread_cpu().saturating_sub(cpu_before) * (100 - cpu) / cpu;
+        let pause = DutyCycle::percent(cpu).pause_after(clock::thread_cpu().saturating_sub(cpu_before));
         cycle.due = clock::monotonic() + pause;
 
         let is_over = cycle.walk == Walk::Done || !(is_forced || settings.enabled);

@@ -25,6 +25,7 @@ use nuthatch_budget::ProcessState;
 use rustix::param::page_size;
 
 use super::before_main::huge_pages_were_on;
+use super::duty_cycle::DutyCycle;
 use super::mappings::{self, Mapping};
 use super::memory::{self, BUDGET};
 use super::reclaim::PERIOD;
@@ -100,8 +101,9 @@ impl FullMemory {
         if self.pages.is_some() && now >= self.due && (self.next > 0 || is_period_over) {
             let cpu_before = clock::thread_cpu();
             self.slice();
-            let pause = clock::thread_cpu().saturating_sub(cpu_before) * 100 / self.percent();
-            self.due = now + pause.min(PERIOD);
+            let work = clock::thread_cpu().saturating_sub(cpu_before);
+            let pause = DutyCycle::percent(self.percent()).pause_after(work);
+            self.due = clock::monotonic() + pause.min(PERIOD);
         }
         if self.next == 0 { PERIOD } else { self.due.saturating_duration_since(clock::monotonic()) }
     }

@@ -236,9 +236,10 @@ impl Reclaimer {
             );
         }
         let compressed = self.compressed;
-        // Compression takes half of a core, unless waiting writers wake the thread.
         let compression_pause = match engine.compresses() {
-            true if compressed.has_worked => began.elapsed().min(compression::POLL_EVERY),
+            true if compressed.has_worked => {
+                compression::DUTY.pause_after(began.elapsed()).min(compression::POLL_EVERY)
+            }
             true => compression::POLL_EVERY,
             false => PERIOD,
         };

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use nuthatch_storage::Workers;
 use tokio::sync::Notify;
 
+use super::duty_cycle::DutyCycle;
 use super::{allocator, clock};
 
 /// Has as many threads as `io-threads`, once the server has started.
@@ -20,7 +21,7 @@ const YIELD_EVERY: Duration = Duration::from_micros(150);
 /// A yield that lasts this long has given a whole time slice to a thread that saturates the core. The job then works for a multiple
 /// of that time, because each such yield also forfeits its own slice. That leaves it nearly half of the core.
 const TIME_SLICE_MIN: Duration = Duration::from_millis(1);
-const SATURATED_FACTOR: u32 = 3;
+const SATURATED_DUTY: DutyCycle = DutyCycle::percent(75);
 
 /// A longer yield counts as this: the process was stopped or throttled.
 const TIME_SLICE_MAX: Duration = Duration::from_millis(10);
@@ -62,7 +63,8 @@ pub(crate) fn pause_for_deferred(pause: Duration) {
 
 /// How long a job works before it yields again, after it was away for so long.
 fn work_after(away: Duration) -> Duration {
-    YIELD_EVERY + if away < TIME_SLICE_MIN { away } else { SATURATED_FACTOR * away.min(TIME_SLICE_MAX) }
+    YIELD_EVERY
+        + if away < TIME_SLICE_MIN { away } else { SATURATED_DUTY.work_after(away.min(TIME_SLICE_MAX)) }
 }
 
 /// Yields the core and the slots if that is due. The caller holds no lock that a request needs.

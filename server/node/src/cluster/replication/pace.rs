@@ -8,9 +8,11 @@
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-/// How long a migration runs at a time while requests queue, and how many times as long it pauses then.
+use crate::sys::duty_cycle::DutyCycle;
+
+/// How long a migration runs at a time while requests queue, and how much of the time.
 const SLICE: Duration = Duration::from_millis(2);
-const PAUSE_FACTOR: u32 = 3;
+const BUSY_DUTY: DutyCycle = DutyCycle::percent(25);
 
 /// A longer slice counts as this: the process was stopped meanwhile, and no client gains from a pause for that.
 const SLICE_MAX: Duration = Duration::from_millis(10);
@@ -47,7 +49,8 @@ impl Pace {
         }
         let slice = now.duration_since(*self.slice_began.get_or_insert(now));
         if slice >= SLICE {
-            (self.slice_began, self.yields_until) = (None, Some(now + slice.min(SLICE_MAX) * PAUSE_FACTOR));
+            self.slice_began = None;
+            self.yields_until = Some(now + BUSY_DUTY.pause_after(slice.min(SLICE_MAX)));
         }
     }
 
@@ -105,6 +108,6 @@ mod tests {
             pace.note_busy(now);
             pace.copied(now, 1, None);
         }
-        assert!(pace.pauses(later) && !pace.pauses(later + SLICE_MAX * PAUSE_FACTOR));
+        assert!(pace.pauses(later) && !pace.pauses(later + BUSY_DUTY.pause_after(SLICE_MAX)));
     }
 }

@@ -15,10 +15,11 @@ use super::insight::name_bytes;
 use super::patterns::Patterns;
 use crate::state::Node;
 use crate::sys::clock;
+use crate::sys::duty_cycle::DutyCycle;
 use crate::sys::memory::BUDGET;
 
-/// A pass is current for this multiple of its work, and at least for `LIFETIME_MIN`.
-const LIFETIME: u32 = 100;
+/// A pass is current for the pause that its work earns, and at least for `LIFETIME_MIN`.
+const DUTY: DutyCycle = DutyCycle::percent(1);
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
 /// A pass is also old once the data has changed by one part in this many, as after a flush.
 const CHANGE_SHARE: u64 = 4;
@@ -94,7 +95,7 @@ impl KeyGroups {
     pub(super) fn is_due(&self) -> bool {
         let is_current = |pass: &Pass| {
             let has_similar_data = BUDGET.data().abs_diff(pass.data) <= pass.data / CHANGE_SHARE;
-            has_similar_data && pass.began.elapsed() < LIFETIME_MIN.max(pass.work * LIFETIME)
+            has_similar_data && pass.began.elapsed() < LIFETIME_MIN.max(DUTY.pause_after(pass.work))
         };
         self.options.is_some() && !self.last_pass.as_ref().is_some_and(is_current)
     }

@@ -11,6 +11,7 @@ use nuthatch_engine::{Engine, NoEffects, Partitions, Unapplied};
 
 use super::{AT_ONCE, PATIENCE, Target, astray};
 use crate::effects::Effects;
+use crate::sys::duty_cycle::DutyCycle;
 use crate::sys::memory::BUDGET;
 use crate::sys::workers::WORKERS;
 use crate::sys::{clock, failpoints, headroom};
@@ -139,7 +140,7 @@ impl Target {
         let took = began.elapsed();
         let pause = match (is_applied, has_readers) {
             // Readers get at least half of the time.
-            (true, true) => took,
+            (true, true) => DutyCycle::percent(50).pause_after(took),
             (true, false) => Duration::ZERO,
             (false, true) => BACKOFF,
             (false, false) => PATIENCE,
