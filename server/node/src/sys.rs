@@ -4,6 +4,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod allocator;
+pub(crate) mod background;
 mod before_main;
 pub(crate) mod clock;
 pub(crate) mod code_pages;

@@ -1,10 +1,9 @@
 //! Reports on this node for the HTTP port of any member: status, recent load, notable keys and the slow log.
 //!
-//! A report never waits long. Whatever needs slot locks is computed in the [`background`], and only while somebody asks.
+//! A report never waits long. Whatever needs slot locks is computed in the [`Background`], and only while somebody asks.
 //! Reports hold keys and arguments unfiltered: the node that shows them applies its user's permissions.
 
 pub(crate) mod answers;
-mod background;
 mod big_keys;
 mod failovers;
 mod history;
@@ -26,7 +25,6 @@ use nuthatch_proto::rpc::{
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
-use self::background::Background;
 use self::big_keys::BigKeys;
 use self::failovers::Failovers;
 use self::history::History;
@@ -37,6 +35,7 @@ use super::readiness::Readiness;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::Inspect;
 use crate::state::Node;
+use crate::sys::background::Background;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{clock, timer};
 

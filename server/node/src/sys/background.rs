@@ -15,7 +15,7 @@ const MAX_AGE: Duration = Duration::from_millis(500);
 /// Counted from the start of a refresh, so a blocked one delays only its first callers.
 const WAIT: Duration = Duration::from_millis(250);
 
-pub(super) struct Background<T>(watch::Sender<State<T>>);
+pub(crate) struct Background<T>(watch::Sender<State<T>>);
 
 struct State<T> {
     value: Option<Arc<T>>,
@@ -31,7 +31,7 @@ impl<T> Default for Background<T> {
 
 impl<T: Send + Sync + 'static> Background<T> {
     /// `refresh` receives the previous value.
-    pub(super) async fn get(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
+    pub(crate) async fn get(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
         self.latest(refresh);
         let deadline = self.0.borrow().started? + WAIT;
         let _ = timeout_at(deadline, self.0.subscribe().wait_for(|state| !state.is_running)).await;
@@ -39,7 +39,7 @@ impl<T: Send + Sync + 'static> Background<T> {
     }
 
     /// Like [`Self::get`], but does not wait for the refresh.
-    pub(super) fn latest(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
+    pub(crate) fn latest(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
         let is_due = self.0.send_if_modified(|state| {
             let is_due =
                 !state.is_running && state.started.is_none_or(|started| started.elapsed() >= MAX_AGE);
