@@ -35,7 +35,8 @@ use super::readiness::Readiness;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::shared::Inspect;
 use crate::state::Node;
-use crate::sys::background::Background;
+use crate::sys::background::{Background, Reuse};
+use crate::sys::duty_cycle::DutyCycle;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::{clock, timer};
 
@@ -43,6 +44,9 @@ use crate::sys::{clock, timer};
 const SLOW_COMMANDS_MAX: usize = 32;
 const HOT_KEYS_MAX: usize = 20;
 const CLIENT_NAME_MAX: usize = 256;
+
+/// The scan of all keys bounds its own steps.
+const REUSE: Reuse = Reuse { age: Duration::from_millis(500), duty: DutyCycle::percent(100) };
 
 /// The counts that need a walk over all slots.
 #[derive(Debug, Default)]
@@ -138,13 +142,13 @@ impl Inspector {
     /// The latest counts; none if slots have been locked since they were first asked for.
     pub(crate) async fn census(&self) -> Option<Arc<Census>> {
         let node = Arc::clone(&self.node);
-        self.census.get(move |_| Census::take(&node)).await
+        self.census.get(REUSE, move |_| Census::take(&node)).await
     }
 
     /// Advances the scan of all keys.
     async fn scan(&self) -> Option<Arc<BigKeys>> {
         let node = Arc::clone(&self.node);
-        self.big_keys.get(move |last| last.cloned().unwrap_or_default().advance(&node)).await
+        self.big_keys.get(REUSE, move |last| last.cloned().unwrap_or_default().advance(&node)).await
     }
 
     /// Such a node is not scanned, because it would repeat its primary's keys.
@@ -159,10 +163,10 @@ impl Inspector {
             return Vec::new();
         }
         let node = Arc::clone(&self.node);
-        let scan = self.big_keys.latest(move |last| last.cloned().unwrap_or_default().advance(&node));
+        let scan = self.big_keys.latest(REUSE, move |last| last.cloned().unwrap_or_default().advance(&node));
         let mut report = InsightReport::default();
         if let Some(scan) = scan {
-            scan.groups.report(&self.node, &mut report);
+            scan.value.groups.report(&self.node, &mut report);
         }
         report.groups
     }

@@ -1,68 +1,106 @@
 //! A value whose computation may block, refreshed on demand by a thread of its own.
 //!
-//! At most one refresh runs. Callers wait briefly for it and otherwise get the previous value. The thread is detached,
-//! because a runtime would wait for it at exit.
+//! At most one refresh runs. The thread is detached, because a runtime would wait for it at exit.
 
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
-/// A younger value is reused, which bounds the cost of many callers.
-const MAX_AGE: Duration = Duration::from_millis(500);
+use super::clock;
+use super::duty_cycle::DutyCycle;
+
 /// Counted from the start of a refresh, so a blocked one delays only its first callers.
 const WAIT: Duration = Duration::from_millis(250);
 
+/// Bounds the cost of many callers. A value is reused until it has this age, and then for the pause that its refresh has earned.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Reuse {
+    pub(crate) age: Duration,
+    pub(crate) duty: DutyCycle,
+}
+
+#[derive(Debug)]
+pub(crate) struct Cached<T> {
+    pub(crate) value: Arc<T>,
+    /// When its refresh began.
+    pub(crate) began: Instant,
+    expires: Instant,
+}
+
+impl<T> Cached<T> {
+    pub(crate) fn is_current(&self) -> bool {
+        clock::monotonic() < self.expires
+    }
+}
+
+#[derive(Debug)]
 pub(crate) struct Background<T>(watch::Sender<State<T>>);
 
+#[derive(Debug)]
 struct State<T> {
-    value: Option<Arc<T>>,
-    started: Option<Instant>,
-    is_running: bool,
+    last: Option<Arc<Cached<T>>>,
+    running_since: Option<Instant>,
 }
 
 impl<T> Default for Background<T> {
     fn default() -> Self {
-        Self(watch::Sender::new(State { value: None, started: None, is_running: false }))
+        Self(watch::Sender::new(State { last: None, running_since: None }))
     }
 }
 
 impl<T: Send + Sync + 'static> Background<T> {
-    /// `refresh` receives the previous value.
-    pub(crate) async fn get(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
-        self.latest(refresh);
-        let deadline = self.0.borrow().started? + WAIT;
-        let _ = timeout_at(deadline, self.0.subscribe().wait_for(|state| !state.is_running)).await;
-        self.0.borrow().value.clone()
+    /// Like [`Self::latest`], but waits briefly for the refresh.
+    pub(crate) async fn get(
+        &self,
+        reuse: Reuse,
+        refresh: impl FnOnce(Option<&T>) -> T + Send + 'static,
+    ) -> Option<Arc<T>> {
+        self.latest(reuse, refresh);
+        let running_since = self.0.borrow().running_since;
+        if let Some(began) = running_since {
+            let mut state = self.0.subscribe();
+            let _ = timeout_at((began + WAIT).into(), state.wait_for(|state| state.running_since.is_none()))
+                .await;
+        }
+        self.0.borrow().last.as_ref().map(|last| Arc::clone(&last.value))
     }
 
-    /// Like [`Self::get`], but does not wait for the refresh.
-    pub(crate) fn latest(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) -> Option<Arc<T>> {
+    /// The last value. Unless that is current, it starts `refresh`, which receives it.
+    pub(crate) fn latest(
+        &self,
+        reuse: Reuse,
+        refresh: impl FnOnce(Option<&T>) -> T + Send + 'static,
+    ) -> Option<Arc<Cached<T>>> {
+        let began = clock::monotonic();
+        let mut last = None;
         let is_due = self.0.send_if_modified(|state| {
-            let is_due =
-                !state.is_running && state.started.is_none_or(|started| started.elapsed() >= MAX_AGE);
+            last.clone_from(&state.last);
+            let is_due = state.running_since.is_none() && !last.as_deref().is_some_and(Cached::is_current);
             if is_due {
-                (state.is_running, state.started) = (true, Some(Instant::now()));
+                state.running_since = Some(began);
             }
             is_due
         });
         if is_due {
-            self.start(refresh);
+            let shared = self.0.clone();
+            let previous = last.clone();
+            let spawned = thread::Builder::new().name("nuthatch-inspect".to_owned()).spawn(move || {
+                let value = Arc::new(refresh(previous.as_ref().map(|previous| &*previous.value)));
+                let took = began.elapsed();
+                let expires = began + took.max(reuse.age) + reuse.duty.pause_after(took);
+                shared.send_replace(State {
+                    last: Some(Arc::new(Cached { value, began, expires })),
+                    running_since: None,
+                });
+            });
+            if spawned.is_err() {
+                self.0.send_modify(|state| state.running_since = None);
+            }
         }
-        self.0.borrow().value.clone()
-    }
-
-    fn start(&self, refresh: impl FnOnce(Option<&T>) -> T + Send + 'static) {
-        let (shared, previous) = (self.0.clone(), self.0.borrow().value.clone());
-        let spawned = thread::Builder::new().name("nuthatch-inspect".to_owned()).spawn(move || {
-            let value = Arc::new(refresh(previous.as_deref()));
-            shared.send_modify(|state| (state.value, state.is_running) = (Some(value), false));
-        });
-        if spawned.is_err() {
-            self.0.send_modify(|state| state.is_running = false);
-        }
+        last
     }
 }
 
@@ -72,13 +110,30 @@ mod tests {
 
     use super::*;
 
+    const NEVER: Reuse = Reuse { age: Duration::ZERO, duty: DutyCycle::percent(100) };
+    const ALWAYS: Reuse = Reuse { age: Duration::from_secs(3600), ..NEVER };
+
+    async fn refreshed(background: &Background<u32>) -> Arc<Cached<u32>> {
+        let mut state = background.0.subscribe();
+        let state = state.wait_for(|state| state.running_since.is_none()).await.unwrap();
+        state.last.clone().unwrap()
+    }
+
     #[tokio::test]
     async fn a_blocked_refresh_neither_holds_callers_nor_is_repeated() {
         let (background, (release, released)) = (Background::default(), mpsc::channel());
-        assert_eq!(background.get(move |_| released.recv().unwrap()).await, None);
-        assert_eq!(background.get(|_| 2).await, None);
+        assert_eq!(background.get(NEVER, move |_| released.recv().unwrap()).await, None);
+        assert_eq!(background.get(NEVER, |_| 2).await, None);
         release.send(1).unwrap();
-        let value = background.0.subscribe().wait_for(|state| !state.is_running).await.unwrap().value.clone();
-        assert_eq!(value.as_deref(), Some(&1));
+        assert_eq!(*refreshed(&background).await.value, 1);
+    }
+
+    #[tokio::test]
+    async fn only_an_expired_value_is_refreshed() {
+        let background = Background::default();
+        for (reuse, expected) in [(NEVER, 1), (ALWAYS, 2), (ALWAYS, 2)] {
+            background.latest(reuse, |last| last.map_or(1, |last| last + 1));
+            assert_eq!(*refreshed(&background).await.value, expected);
+        }
     }
 }

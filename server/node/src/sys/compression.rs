@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nuthatch_budget::{DataState, UNLIMITED};
 use nuthatch_config::MemoryRules;
 use nuthatch_engine::{Compressor, Demand, Engine, Pressure};
 use parking_lot::Mutex;
 
+use super::background::{Background, Reuse};
 use super::duty_cycle::DutyCycle;
 use super::memory::{self, BUDGET};
 use super::{clock, headroom};
@@ -21,8 +22,7 @@ pub(super) const POLL_EVERY: Duration = Duration::from_millis(100);
 pub(super) const DUTY: DutyCycle = DutyCycle::percent(50);
 /// Loaded data is recompressed until this part of the limit is free, so that the first client evicts nothing.
 const LOAD_MARGIN: u64 = 256;
-/// An estimate is reused for this long, and for ten times as long as it took.
-const ESTIMATE_LIFETIME: Duration = Duration::from_secs(1);
+const ESTIMATE_REUSE: Reuse = Reuse { age: Duration::from_secs(1), duty: DutyCycle::percent(10) };
 
 /// Until when an incoming migration needs memory. Its limit lies below that of clients.
 static MIGRATION_WAITS_UNTIL: AtomicU64 = AtomicU64::new(0);
@@ -42,21 +42,10 @@ pub(crate) fn write_demand() -> Demand {
     }
 }
 
-#[derive(Debug, Default, Clone, Copy)]
-enum Estimate {
-    #[default]
-    Unwanted,
-    Wanted,
-    Ready {
-        bytes: u64,
-        expires: Instant,
-    },
-}
-
 /// What other threads see of the work.
 #[derive(Default)]
 pub(crate) struct Control {
-    estimate: Mutex<Estimate>,
+    estimate: Background<u64>,
     /// An engine that is being loaded to replace the node's. Dictionaries are trained on its values.
     replacement: Mutex<Option<Arc<Engine>>>,
 }
@@ -71,15 +60,10 @@ pub(super) struct Outcome {
 
 impl Control {
     /// How many more bytes compression would save. Without a recent figure, asks for one.
-    pub(crate) fn estimate(&self) -> Option<u64> {
-        let mut estimate = self.estimate.lock();
-        if let Estimate::Ready { bytes, expires } = *estimate
-            && clock::monotonic() < expires
-        {
-            return Some(bytes);
-        }
-        *estimate = Estimate::Wanted;
-        None
+    pub(crate) fn estimate(&self, engine: &Arc<Engine>) -> Option<u64> {
+        let engine = Arc::clone(engine);
+        let last = self.estimate.latest(ESTIMATE_REUSE, move |_| engine.estimate_compression())?;
+        last.is_current().then_some(*last.value)
     }
 
     /// Compresses the values of `replacement`, in place of the node's own, while `load` fills it.
@@ -98,12 +82,6 @@ impl Control {
         maxmemory: u64,
         rules: &MemoryRules,
     ) -> Outcome {
-        if matches!(*self.estimate.lock(), Estimate::Wanted) {
-            let began = clock::monotonic();
-            let bytes = engine.estimate_compression();
-            *self.estimate.lock() =
-                Estimate::Ready { bytes, expires: began + ESTIMATE_LIFETIME + began.elapsed() * 10 };
-        }
         let pressure = |db| pressure(engine, maxmemory, rules, db);
         let replacement = self.replacement.lock().clone();
         let has_worked = compressor.step(replacement.as_deref().unwrap_or(engine), clock::now(), pressure);

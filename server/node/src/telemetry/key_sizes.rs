@@ -4,18 +4,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nuthatch_engine::value::Kind;
 use nuthatch_engine::{Cursor, Engine, ScannedKey};
-use parking_lot::Mutex;
 
-use crate::sys::clock;
+use crate::sys::background::{Background, Reuse};
+use crate::sys::duty_cycle::DutyCycle;
 
 const KEYS_AT_ONCE: usize = 10_000;
-/// The pause after a scan, as a multiple of its duration.
-const PAUSE: u32 = 100;
+const REUSE: Reuse = Reuse { age: Duration::ZERO, duty: DutyCycle::percent(1) };
 
 const NAMES: [(Kind, &str); 5] = [
     (Kind::String, "strings_sizes"),
@@ -29,16 +27,7 @@ const NAMES: [(Kind, &str); 5] = [
 type Fields = Vec<(String, String)>;
 
 #[derive(Debug, Default)]
-pub(crate) struct KeySizes(Arc<Mutex<State>>);
-
-#[derive(Debug, Default)]
-struct State {
-    /// With the start of its scan.
-    last: Option<(Fields, Instant)>,
-    /// At which age the result may be replaced.
-    lifetime: Duration,
-    is_scanning: bool,
-}
+pub(crate) struct KeySizes(Background<Fields>);
 
 impl KeySizes {
     /// The histograms and their age, unless the first scan is still running. `keys` is how many the engine has.
@@ -46,17 +35,9 @@ impl KeySizes {
         if keys <= KEYS_AT_ONCE {
             return Some((scan(engine), Duration::ZERO));
         }
-        let mut state = self.0.lock();
-        let last = state.last.clone().map(|(fields, began)| (fields, began.elapsed()));
-        if !state.is_scanning && last.as_ref().is_none_or(|(_, age)| *age >= state.lifetime) {
-            let (shared, engine, began) = (Arc::clone(&self.0), Arc::clone(engine), clock::monotonic());
-            let spawned = thread::Builder::new().name("nuthatch-sizes".to_owned()).spawn(move || {
-                let last = Some((scan(&engine), began));
-                *shared.lock() = State { last, lifetime: began.elapsed() * PAUSE, is_scanning: false };
-            });
-            state.is_scanning = spawned.is_ok();
-        }
-        last
+        let engine = Arc::clone(engine);
+        let last = self.0.latest(REUSE, move |_| scan(&engine))?;
+        Some((last.value.to_vec(), last.began.elapsed()))
     }
 }
 

@@ -117,8 +117,7 @@ fn process(page: &mut Page, maxmemory: u64, used: u64, resident: u64) {
 
 pub(super) fn compressibility(page: &mut Page, source: &Source<'_>) {
     page.section("Compressibility");
-    let estimate = source.node.freeing.control.compression.estimate();
-    source.node.freeing.wake();
+    let estimate = source.node.freeing.control.compression.estimate(&source.node.engine);
     page.field("compression_estimate_pending", u8::from(estimate.is_none()));
     page.field("compression_estimated_saving_bytes", estimate.unwrap_or(0));
 }
