@@ -1,7 +1,5 @@
 //! Slots of later databases come and go, and behave as if they had always been there.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-
 use super::*;
 use crate::testing::Bench;
 
@@ -61,25 +59,4 @@ fn a_database_with_many_keys_keeps_its_slots_within_a_limit() {
     assert!(bench.engine.databases.permanent_slot(Place { db: 1, slot: Slot::new(0).unwrap() }).is_some());
     bench.check("FLUSHALL", "+OK");
     assert_eq!((allocated(&bench, 1), allocated(&bench, 2)), (256, 0));
-}
-
-#[test]
-fn a_slot_has_one_holder_although_threads_free_and_allocate_it() {
-    let databases = Databases::new(2);
-    let is_held = [(); 8].map(|()| AtomicBool::new(false));
-    std::thread::scope(|scope| {
-        for thread in 0..4 {
-            let (databases, is_held) = (&databases, &is_held);
-            scope.spawn(move || {
-                for round in 0..20_000 {
-                    let index = (round * (thread + 1)) % is_held.len();
-                    let _slot =
-                        databases.slot(Place { db: 1, slot: Slot::new(index as u16).unwrap() }).force_lock();
-                    assert!(!is_held[index].swap(true, Relaxed));
-                    is_held[index].store(false, Relaxed);
-                }
-            });
-        }
-    });
-    assert_eq!(databases.get_or_create(1).slots.from(0).count(), 0);
 }

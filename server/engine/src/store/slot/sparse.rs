@@ -177,3 +177,109 @@ impl Range {
         }
     }
 }
+
+/// These also run under Miri, which finds a use of a freed slot and a race with the thread that frees it.
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::store::mark::{Holder, Respect};
+    use crate::store::slot::{Defaults, SlotRef, Source};
+
+    /// Miri is about a thousand times slower.
+    const ROUNDS: usize = if cfg!(miri) { 40 } else { 20_000 };
+
+    #[derive(Default)]
+    struct Database {
+        slots: SparseSlots,
+        defaults: Defaults,
+        has_indexes: AtomicBool,
+    }
+
+    fn slot(index: usize) -> Slot {
+        Slot::new(index as u16).unwrap()
+    }
+
+    impl Database {
+        fn source(&self, index: usize) -> Source<'_> {
+            Source { defaults: &self.defaults, has_indexes: &self.has_indexes, slot: slot(index) }
+        }
+
+        fn created(&self, index: usize) -> SlotRef<'_> {
+            SlotRef::created(&self.slots, self.source(index))
+        }
+
+        fn existing(&self, index: usize) -> Option<SlotRef<'_>> {
+            SlotRef::existing(&self.slots, self.source(index))
+        }
+
+        fn allocated(&self) -> usize {
+            self.slots.from(0).count()
+        }
+    }
+
+    #[test]
+    fn the_last_pin_of_a_range_frees_its_vacant_groups() {
+        let database = Database::default();
+        let holder = Holder::numbered(0);
+        let pinned = database.created(0);
+        drop(database.created(GROUP_LEN).force_lock());
+        database.created(2 * GROUP_LEN).force_lock().mark.take(holder);
+        assert_eq!(database.allocated(), 3 * GROUP_LEN);
+        drop(pinned.force_lock());
+        assert_eq!(database.allocated(), GROUP_LEN);
+        assert!(database.existing(0).is_none());
+
+        // A lock that fails gives up its pin too.
+        assert!(database.created(2 * GROUP_LEN).lock(Duration::ZERO, Respect::ALL).is_none());
+        let mut guard = database.existing(2 * GROUP_LEN).unwrap().force_lock();
+        guard.mark.free(holder);
+        guard.unlock_fair();
+        assert_eq!(database.allocated(), 0);
+        drop(database.created(0));
+        assert_eq!(database.allocated(), 0);
+    }
+
+    #[test]
+    fn a_permanent_range_lends_its_slots_without_a_pin() {
+        let database = Database::default();
+        let taken = AtomicUsize::new(0);
+        let pin = database.slots.get_or_create(slot(0)).1.unwrap();
+        pin.keep_range(&taken, PERMANENT_MAX);
+        assert!(database.slots.permanent(slot(0)).is_none(), "it lacks groups");
+        for index in (0..RANGE_LEN).step_by(GROUP_LEN) {
+            database.created(index);
+        }
+        pin.keep_range(&taken, PERMANENT_MAX);
+        let cell = database.slots.permanent(slot(0)).unwrap();
+        std::thread::scope(|scope| {
+            // All groups are vacant, so this takes the write lock.
+            scope.spawn(move || drop(pin));
+            drop(cell.force_lock());
+            drop(database.existing(RANGE_LEN - 1).unwrap().force_lock());
+        });
+        assert!(cell.peek().is_some());
+        assert_eq!((database.allocated(), taken.into_inner()), (RANGE_LEN, RANGE_BYTES));
+    }
+
+    #[test]
+    fn a_slot_has_one_holder_although_threads_free_and_allocate_it() {
+        let database = &Database::default();
+        let is_held = &[(); 2 * GROUP_LEN].map(|()| AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            for thread in 1..=4 {
+                scope.spawn(move || {
+                    for round in 0..ROUNDS {
+                        let index = round * thread % is_held.len();
+                        let _slot =
+                            database.existing(index).unwrap_or_else(|| database.created(index)).force_lock();
+                        assert!(!is_held[index].swap(true, Relaxed));
+                        is_held[index].store(false, Relaxed);
+                    }
+                });
+            }
+        });
+        assert_eq!(database.allocated(), 0);
+    }
+}
