@@ -36,11 +36,12 @@ use crate::engine::standstill::{Reach, Seat, Turns};
 use crate::store::context::Context;
 use crate::store::database::Databases;
 use crate::store::effect::Effect;
+use crate::store::key_hash::KeyHash;
 use crate::store::mark::OnBusy;
 use crate::store::module_tuning::ModuleTuning;
 use crate::store::reclaim::Debt;
-use crate::store::shared::KeyHash;
-use crate::store::slot::{Gate, Hashed, Place, SlotData, SlotRef};
+use crate::store::shared::Shared;
+use crate::store::slot::{Gate, Place, SlotData, SlotRef};
 use crate::store::table::Table;
 use crate::store::trace::{Action, KeyId};
 use crate::store::tuning::{Tuning, Uses};
@@ -97,7 +98,7 @@ pub struct Engine {
     pub(crate) swapping: RwLock<()>,
     /// Locked after that, and before any slot.
     pub(crate) eviction_counts: LatestCounts,
-    hash: KeyHash,
+    shared: Shared,
     snapshot: Mutex<Option<Arc<Snapshot>>>,
     /// Whether somebody must hear which command runs, or must see a slot before it is changed.
     followed: AtomicBool,
@@ -120,7 +121,7 @@ impl Engine {
     pub fn new(options: EngineOptions) -> Self {
         Self {
             databases: Databases::new(options.databases),
-            hash: KeyHash::new(options.hash_seed, options.databases),
+            shared: Shared::new(options.hash_seed, options.databases),
             snapshot: Mutex::new(None),
             followed: AtomicBool::new(false),
             streams: AtomicBool::new(false),
@@ -140,59 +141,64 @@ impl Engine {
     }
 
     #[inline]
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    #[inline]
     pub(crate) fn hash(&self) -> &KeyHash {
-        &self.hash
+        &self.shared.hash
     }
 
     pub(crate) fn with_compression_of(mut self, other: &Self) -> Self {
-        self.hash.compression = Arc::clone(&other.hash.compression);
+        self.shared.compression = Arc::clone(&other.shared.compression);
         self
     }
 
     /// Has the commands from now on go by these figures. Values that are there stay as they are.
     pub fn tune(&self, tuning: Tuning) {
-        self.hash.tuned.set(tuning);
+        self.shared.tuned.set(tuning);
     }
 
     /// Sets what is remembered of the use of a database's keys. All databases share one [`crate::Counting`].
     pub fn track_uses(&self, db: usize, uses: Uses) {
-        self.hash().set_uses(db, uses);
+        self.shared().set_uses(db, uses);
     }
 
     /// What is remembered of the use of a database's keys.
     pub fn uses(&self, db: usize) -> Uses {
-        self.hash().uses(db)
+        self.shared().uses(db)
     }
 
     /// The dialect of replayed commands. Loading an RDB file sets it to that of the file's writer.
     pub fn source_dialect(&self) -> JsonDialect {
-        self.hash().tuned.modules.source_dialect()
+        self.shared().tuned.modules.source_dialect()
     }
 
     /// See [`Self::source_dialect`].
     pub fn set_source_dialect(&self, dialect: JsonDialect) {
-        self.hash().tuned.modules.set_source_dialect(dialect);
+        self.shared().tuned.modules.set_source_dialect(dialect);
     }
 
     /// Sets for how long streams without XCFGSET remember idempotent messages, and how many of each producer.
     pub fn set_idempotency_window(&self, (seconds, messages): (u32, u32)) {
-        self.hash.tuned.set_window(seconds, messages);
+        self.shared.tuned.set_window(seconds, messages);
     }
 
     /// Sets the limits and defaults of JSON documents and Bloom filters.
     pub fn tune_modules(&self, tuning: ModuleTuning) {
-        self.hash.tuned.modules.set(tuning);
+        self.shared.tuned.modules.set(tuning);
     }
 
     /// Whether the engine is a copy.
     pub fn is_passive(&self) -> bool {
-        self.hash.passive.load(Ordering::Relaxed)
+        self.shared.passive.load(Ordering::Relaxed)
     }
 
     /// Whether only records may change its keys, even on a primary.
     #[inline]
     pub fn is_frozen(&self) -> bool {
-        self.hash.frozen.load(Ordering::Relaxed)
+        self.shared.frozen.load(Ordering::Relaxed)
     }
 
     /// [`Self::serves`] without a wait for the slot's lock.
@@ -299,7 +305,7 @@ impl Engine {
 
     /// The slots of a database that may have keys, in ascending order from one on.
     pub(crate) fn occupied(&self, db: usize, first: usize) -> impl Iterator<Item = Slot> {
-        let dense = (db == 0).then(|| self.hash.occupied.from(first));
+        let dense = (db == 0).then(|| self.shared.occupied.from(first));
         let sparse =
             self.databases.existing(db).filter(|_| db > 0).map(|database| database.slots.from(first));
         dense.into_iter().flatten().chain(sparse.into_iter().flatten())
@@ -395,17 +401,17 @@ impl Engine {
             let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
             let removed = self.slots(db).filter_map(remove).map(|removed| removed.table);
             tables.extend(removed.filter(|table| table.len() > 0));
-            self.hash.compression.reset(db);
+            self.shared.compression.reset(db);
         }
         let action = if databases.len() == 1 { Action::Flush } else { Action::FlushAll };
-        self.hash.trace.push(KeyId::new(0, databases.start), cx.now, action, None, &[]);
-        self.hash.reclaim.tables(tables);
+        self.shared.trace.push(KeyId::new(0, databases.start), cx.now, action, None, &[]);
+        self.shared.reclaim.tables(tables);
         cx.sink.part();
         self.tell_observer(|observer| observer.all_changed());
         for slot in self.occupied(0, 0).take_while(|_| databases.contains(&0)) {
             let data = self.slot(Place { db: 0, slot }).force_lock();
             if data.len() == 0 {
-                self.hash.occupied.forget(slot);
+                self.shared.occupied.forget(slot);
             }
         }
     }
@@ -423,7 +429,7 @@ impl Engine {
         let removed = flush_locked(cx, self, place, self.existing_slot(place)?.force_lock())?;
         // The simulation has left out a closed slot since it closed.
         if self.is_open(slot) {
-            self.hash.trace.note_bulk_change();
+            self.shared.trace.note_bulk_change();
         }
         Some(removed)
     }
@@ -439,7 +445,7 @@ impl Engine {
         for key in keys {
             let bytes = key.as_ref();
             self.preserve_expired(at, slot, cx.now, bytes);
-            slot.unused(cx, Hashed { bytes, hash: self.hash.of(bytes), hasher: &self.hash }, at);
+            slot.unused(cx, self.shared.hashed(bytes), at);
         }
     }
 
@@ -465,32 +471,32 @@ impl Engine {
     /// Gives back the memory of large values that are gone, about so many allocations; how many it freed. If that
     /// reaches `budget`, more may be left. To be called between commands, every few tens of milliseconds.
     pub fn reclaim(&self, budget: usize) -> usize {
-        self.hash.reclaim.free(budget)
+        self.shared.reclaim.free(budget)
     }
 
     /// Whether anything waits for [`Self::reclaim`]. [`Self::lazyfree`] counts only keys.
     pub fn has_garbage(&self) -> bool {
-        !self.hash.reclaim.is_empty()
+        !self.shared.reclaim.is_empty()
     }
 
     /// What waits for [`Self::reclaim`], and what it did.
     pub fn lazyfree(&self) -> Lazyfree {
-        Lazyfree { pending: self.hash.reclaim.pending(), freed: self.hash.reclaim.freed() }
+        Lazyfree { pending: self.shared.reclaim.pending(), freed: self.shared.reclaim.freed() }
     }
 
     /// Has [`Lazyfree::freed`] begin anew.
     pub fn reset_freed(&self) {
-        self.hash.reclaim.reset();
+        self.shared.reclaim.reset();
     }
 
     /// The memory that waits now to be given back by [`Self::reclaim`].
     pub fn debt(&self) -> Debt {
-        self.hash.reclaim.debt()
+        self.shared.reclaim.debt()
     }
 
     /// Whether that memory has been given back since.
     pub fn is_paid(&self, debt: Debt) -> bool {
-        self.hash.reclaim.is_paid(debt)
+        self.shared.reclaim.is_paid(debt)
     }
 
     /// A database in numbers, but for its slots whose gate is shut. Walks them: for INFO, not for every command.
@@ -528,8 +534,8 @@ pub(crate) fn flush_locked(
 ) -> Option<Removed> {
     let keys = slot.len();
     (keys > 0).then(|| {
-        slot.touch_live(engine.hash(), cx.now);
-        let table = engine.preserve_table(place, slot.clear(engine.hash(), place));
+        slot.touch_live(engine.shared(), cx.now);
+        let table = engine.preserve_table(place, slot.clear(engine.shared(), place));
         place.emit(cx, Effect::FlushSlot);
         Removed { keys, table }
     })

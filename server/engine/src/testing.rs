@@ -111,7 +111,7 @@ pub(crate) fn counting_engine(databases: usize, hash_seed: u64) -> Engine {
 
 #[track_caller]
 pub(crate) fn check_accounts(engine: &Engine) {
-    let is_on = engine.hash().counts_databases.load(std::sync::atomic::Ordering::Relaxed);
+    let is_on = engine.shared().counts_databases.load(std::sync::atomic::Ordering::Relaxed);
     for db in 0..engine.databases() {
         let expected = if is_on { engine.recount_memory(db) } else { 0 };
         assert_eq!(engine.database_usage(db).bytes, expected, "the memory of database {db}");

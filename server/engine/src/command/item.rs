@@ -202,11 +202,11 @@ impl Request<'_, '_, '_> {
 
     /// 0 unless the eviction policy tracks the time of the last use.
     fn idle_seconds(&mut self) -> u64 {
-        let hash = self.slots.engine().hash();
+        let shared = self.slots.engine().shared();
         let db = self.slots.db();
         match self.slots.entry_asked_about(self.cx, self.key) {
-            Some(entry) if hash.uses(db) == Uses::Time => {
-                hash.usage(db, entry, Uses::Time, self.cx.now).idle(self.cx.now) / 1000
+            Some(entry) if shared.uses(db) == Uses::Time => {
+                shared.usage(db, entry, Uses::Time, self.cx.now).idle(self.cx.now) / 1000
             }
             Some(_) | None => 0,
         }

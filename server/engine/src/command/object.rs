@@ -75,14 +75,14 @@ pub(super) fn freq(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let hash = slots.engine().hash();
+    let shared = slots.engine().shared();
     let db = slots.db();
-    let uses = hash.uses(db);
+    let uses = shared.uses(db);
     let Some(entry) = slots.inspected_entry(cx, args.at(2)) else {
         reply.null();
         return Ok(());
     };
-    let usage = hash.usage(db, entry, uses, cx.now);
+    let usage = shared.usage(db, entry, uses, cx.now);
     let count = match uses {
         Uses::Count(law) => usage.count(cx.now, law),
         Uses::Density => Standing::of(usage).frequency(),
@@ -104,19 +104,19 @@ pub(super) fn idletime(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
-    let hash = slots.engine().hash();
+    let shared = slots.engine().shared();
     let db = slots.db();
     let Some(entry) = slots.inspected_entry(cx, args.at(2)) else {
         reply.null();
         return Ok(());
     };
-    if hash.uses(db) != Uses::Time {
+    if shared.uses(db) != Uses::Time {
         return Err(CommandError::Other(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
              policies at runtime LRU and LFU data will take some time to adjust.",
         ));
     }
-    let idle = hash.usage(db, entry, Uses::Time, cx.now).idle(cx.now);
+    let idle = shared.usage(db, entry, Uses::Time, cx.now).idle(cx.now);
     reply.integer(i64::try_from(idle / 1000).unwrap_or(i64::MAX));
     Ok(())
 }

@@ -178,7 +178,7 @@ impl<'a> ScannedKey<'a> {
     /// Its ID, if the simulation of other cache sizes samples it.
     pub fn sampled(self) -> Option<KeyId> {
         let hash = self.engine.hash().of(self.name());
-        self.engine.hash().trace.samples(hash).then(|| KeyId::new(hash, self.place.db))
+        self.engine.shared().trace.samples(hash).then(|| KeyId::new(hash, self.place.db))
     }
 }
 

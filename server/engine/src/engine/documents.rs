@@ -92,7 +92,7 @@ impl<'a> Documents<'a> {
     }
 
     fn hashed<'k>(&'k self, key: &'k [u8]) -> Hashed<'k> {
-        Hashed { bytes: key, hash: self.engine.hash.of(key), hasher: &self.engine.hash }
+        self.engine.shared.hashed(key)
     }
 
     fn lock(&self, slot: Slot) -> Result<Guard<'a>, Halt> {

@@ -70,9 +70,9 @@ impl Engine {
 
     /// The index that has this name or alias.
     pub fn index(&self, db: usize, name: &[u8]) -> Option<Arc<Index>> {
-        find(&self.hash.indexes.list(), db, name).cloned().or_else(|| {
+        find(&self.shared.indexes.list(), db, name).cloned().or_else(|| {
             let definitions = self.catalog.definitions.lock();
-            find(&self.hash.indexes.list(), db, definitions.resolve(db, name)?.name()).cloned()
+            find(&self.shared.indexes.list(), db, definitions.resolve(db, name)?.name()).cloned()
         })
     }
 
@@ -84,20 +84,20 @@ impl Engine {
     fn change_indexes<R>(&self, growth: Growth, change: impl FnOnce(&mut Definitions) -> R) -> R {
         let mut definitions = self.catalog.definitions.lock();
         let result = change(&mut definitions);
-        let old = self.hash.indexes.list();
+        let old = self.shared.indexes.list();
         let mut new = Vec::new();
         let mut has_keys = BTreeMap::new();
         for (db, schema) in definitions.iter().filter(|(db, _)| *db < self.databases()) {
             let index = match find(&old, db, schema.name()).filter(|index| index.schema() == schema) {
                 Some(index) => Arc::clone(index),
                 None => {
-                    let account = Arc::clone(self.hash.index_bytes(db));
+                    let account = Arc::clone(self.shared.index_bytes(db));
                     let has_keys =
                         *has_keys.entry(db).or_insert_with(|| self.slots(db).any(|(_, slot)| slot.len() > 0));
                     let growth = if has_keys { growth } else { Growth::Following };
                     Arc::new(Index::new(
                         Arc::clone(schema),
-                        self.hash.tuned.limits().hash_seed,
+                        self.shared.tuned.limits().hash_seed,
                         growth,
                         account,
                     ))
@@ -117,7 +117,7 @@ impl Engine {
                 self.catalog.dropped.lock().push(Arc::clone(index));
             }
         }
-        self.hash.indexes.set(new.into());
+        self.shared.indexes.set(new.into());
         for &db in had.difference(&has) {
             self.set_index_hooks(db, false);
         }
@@ -176,7 +176,7 @@ impl Engine {
     fn refresh_keys(&self, marks: OwnMarks) {
         // More than its own, in case another writer has found a part locked.
         let mut left = 2 * marks.count.min(OWN_MARKS_MAX);
-        let list = self.hash.indexes.list();
+        let list = self.shared.indexes.list();
         // If the list has changed since, upkeep or a query applies the marks.
         let marked = list.get(marks.first..=marks.last).unwrap_or_default();
         // Large documents are left to upkeep, which knows the limits.
@@ -188,12 +188,12 @@ impl Engine {
 
     /// Whether [`Self::refresh_indexes`] has work.
     pub fn has_index_work(&self) -> bool {
-        self.has_dropped_index() || self.hash.indexes.list().iter().any(|(_, index)| index.is_dirty())
+        self.has_dropped_index() || self.shared.indexes.list().iter().any(|(_, index)| index.is_dirty())
     }
 
     /// Whether an index has whole slots to read, and its database's indexes `may_grow`.
     pub fn is_building_indexes(&self, may_grow: &dyn Fn(usize, Growth) -> bool) -> bool {
-        self.hash
+        self.shared
             .indexes
             .list()
             .iter()
@@ -232,7 +232,7 @@ impl Engine {
                 return true;
             }
         }
-        let list = self.hash.indexes.list();
+        let list = self.shared.indexes.list();
         for of_database in list.chunk_by(|(one, _), (other, _)| one == other) {
             let dirty = Vec::from_iter(
                 of_database.iter().map(|(_, index)| &**index).filter(|index| index.is_dirty()),

@@ -27,7 +27,7 @@ use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, Origin, ValueRef};
 use crate::store::meter::Meter;
-use crate::store::shared::KeyHash;
+use crate::store::shared::Shared;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
 pub(crate) use crate::store::slot::{Guard, NewDeadline};
 use crate::store::stamp::Used;
@@ -38,7 +38,7 @@ use crate::value::{Collection, Hash, Limits, Object, is_hash};
 /// Locked slots, and the database the command runs in.
 pub(crate) struct LockedSlots<'a> {
     engine: &'a Engine,
-    hash: &'a KeyHash,
+    shared: &'a Shared,
     db: usize,
     held: Held<'a>,
     /// The compressed hash that was read last.
@@ -115,7 +115,7 @@ fn count_miss(cx: &mut Context<'_>, meter: Meter<'_>, key: Hashed<'_>) {
 /// Reports some of all reads. Unlike the sample of keys, they show the share of a hot key.
 #[inline(always)]
 fn draw_read(cx: &Context<'_>, key: Hashed<'_>, action: Action, count: u64) {
-    let trace = &key.hasher.trace;
+    let trace = &key.shared.trace;
     if trace.draws(key.hash, count.wrapping_add(cx.now.0)) {
         trace.push(KeyId::new(key.hash, 0), cx.now, action, None, key.bytes);
     }
@@ -134,7 +134,7 @@ pub(crate) struct Emitter<'a, 'c> {
     key: &'a [u8],
     limits: &'a Limits,
     held: Option<&'a HeldNotices>,
-    hasher: &'a KeyHash,
+    shared: &'a Shared,
 }
 
 /// Notices of a handler that may be creating its key: they come after the notice that the key is new.
@@ -161,7 +161,7 @@ impl Emitter<'_, '_> {
     /// Takes all elements away at once, which is told as the end of the key; a large collection is freed later.
     pub(crate) fn take_all<C: Collection>(&self, collection: &mut C) {
         let all = std::mem::take(collection).into_object();
-        self.hasher.reclaim.entry(Entry::object(b"", all, None));
+        self.shared.reclaim.entry(Entry::object(b"", all, None));
         self.emit(Effect::Delete { key: self.key });
     }
 
@@ -202,12 +202,12 @@ impl<'a> LockedSlots<'a> {
     /// The one slot of a command.
     #[inline]
     pub(crate) fn one(engine: &'a Engine, db: usize, slot: Slot, guard: Guard<'a>) -> Self {
-        Self { engine, hash: engine.hash(), db, held: Held::One(slot, guard), decoded: None }
+        Self { engine, shared: engine.shared(), db, held: Held::One(slot, guard), decoded: None }
     }
 
     /// The slots of a command with several, in ascending order of place.
     pub(crate) fn many(engine: &'a Engine, db: usize, guards: SmallVec<[(Place, Guard<'a>); 4]>) -> Self {
-        Self { engine, hash: engine.hash(), db, held: Held::Many(guards), decoded: None }
+        Self { engine, shared: engine.shared(), db, held: Held::Many(guards), decoded: None }
     }
 
     /// From now on commands run in that database.
@@ -325,7 +325,7 @@ impl<'a> LockedSlots<'a> {
 
     /// Until when collections stay compact.
     pub(crate) fn limits(&self) -> Limits {
-        self.hash.tuned.limits()
+        self.shared.tuned.limits()
     }
 
     /// Whether the slots are a part of a cluster's.
@@ -335,7 +335,7 @@ impl<'a> LockedSlots<'a> {
 
     /// Whether the slots are a copy, which a command that only reads may not even note something in.
     pub(crate) fn is_passive(&self) -> bool {
-        self.hash.is_passive()
+        self.shared.is_passive()
     }
 
     /// How many databases there are.
@@ -353,7 +353,7 @@ impl<'a> LockedSlots<'a> {
     where
         'a: 'k,
     {
-        Hashed { bytes: key, hash: self.hash.of(key), hasher: self.hash }
+        self.shared.hashed(key)
     }
 
     /// Whether a key is still stored although its time has come, and is ours to remove.
@@ -381,7 +381,7 @@ impl<'a> LockedSlots<'a> {
     pub(crate) fn read_entry(&mut self, cx: &mut Context<'_>, key: &[u8]) -> Option<&Entry> {
         let hashed = self.hashed(key);
         let (at, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, at);
+        let meter = slot.meter(hashed.shared, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
             tell_miss(cx, meter, hashed);
             return None;
@@ -394,7 +394,7 @@ impl<'a> LockedSlots<'a> {
     pub(crate) fn unused_entry(&mut self, cx: &mut Context<'_>, key: &[u8]) -> Option<&Entry> {
         let hashed = self.hashed(key);
         let (at, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, at);
+        let meter = slot.meter(hashed.shared, at);
         let entry = slot.unused(cx, hashed, at).map(|entry| &*entry);
         match entry {
             Some(_) => count_hit(cx, meter, hashed, Action::Peek),
@@ -414,7 +414,7 @@ impl<'a> LockedSlots<'a> {
     pub(crate) fn inspected_entry(&mut self, cx: &mut Context<'_>, key: &[u8]) -> Option<&Entry> {
         let hashed = self.hashed(key);
         let (at, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, at);
+        let meter = slot.meter(hashed.shared, at);
         let entry = slot.unused(cx, hashed, at).map(|entry| &*entry);
         match entry {
             Some(_) => count_hit(cx, meter, hashed, Action::Peek),
@@ -426,7 +426,7 @@ impl<'a> LockedSlots<'a> {
     /// What is tuned in the engine.
     #[inline]
     pub(crate) fn tuned(&self) -> &'a Tuned {
-        &self.hash.tuned
+        &self.shared.tuned
     }
 
     /// The collection at a key, for a read.
@@ -464,7 +464,7 @@ impl<'a> LockedSlots<'a> {
     ) -> Result<Option<&C>, CommandError> {
         let hashed = self.hashed(key);
         let (at, slot) = self.held.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, at);
+        let meter = slot.meter(hashed.shared, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
             if lookup == Lookup::Counted {
                 tell_miss(cx, meter, hashed);
@@ -474,7 +474,7 @@ impl<'a> LockedSlots<'a> {
         if lookup == Lookup::Counted {
             count_hit(cx, meter, hashed, Action::Hit);
             if entry.encoding().is_some() {
-                meter.change_as(None, entry, |entry| hashed.hasher.compression.read(at.db, cx.now, entry));
+                meter.change_as(None, entry, |entry| hashed.shared.compression.read(at.db, cx.now, entry));
             }
         }
         match Entry::value(entry).decoded(&mut self.decoded) {
@@ -537,13 +537,13 @@ impl<'a> LockedSlots<'a> {
         key: &[u8],
         change: impl FnOnce(&mut C, &Emitter<'_, '_>) -> R,
     ) -> Result<Option<R>, CommandError> {
-        let (hashed, limits) = (self.hashed(key), self.hash.tuned.limits());
+        let (hashed, limits) = (self.hashed(key), self.shared.tuned.limits());
         let engine = self.engine;
         let (place, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, place);
+        let meter = slot.meter(hashed.shared, place);
         let Some(entry) = slot.live(cx, hashed, place) else { return Ok(None) };
         let had_deadlines = C::EXPIRES && entry.has_field_deadlines();
-        let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
+        let emitter = Emitter { cx, place, key, limits: &limits, held: None, shared: hashed.shared };
         let result = meter.change_collection(cx.now, entry, |collection| change(collection, &emitter));
         let result = result.ok_or(CommandError::WrongType)?;
         hashed.trace(cx.now, place.db, Action::Write, Some(entry));
@@ -567,14 +567,14 @@ impl<'a> LockedSlots<'a> {
         key: &[u8],
         change: impl FnOnce(&mut C, &Emitter<'_, '_>) -> R,
     ) -> Result<R, CommandError> {
-        let (hashed, limits) = (self.hashed(key), self.hash.tuned.limits());
+        let (hashed, limits) = (self.hashed(key), self.shared.tuned.limits());
         let (place, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, place);
+        let meter = slot.meter(hashed.shared, place);
         let Some(entry) = slot.live(cx, hashed, place) else {
             let mut collection = C::default();
             let held = cx.wants(Classes::NEW).then(HeldNotices::default);
             let emitter =
-                Emitter { cx, place, key, limits: &limits, held: held.as_ref(), hasher: hashed.hasher };
+                Emitter { cx, place, key, limits: &limits, held: held.as_ref(), shared: hashed.shared };
             let result = change(&mut collection, &emitter);
             let object = collection.into_object();
             if !object.is_empty() {
@@ -587,7 +587,7 @@ impl<'a> LockedSlots<'a> {
             return Ok(result);
         };
         let had_deadlines = C::EXPIRES && entry.has_field_deadlines();
-        let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
+        let emitter = Emitter { cx, place, key, limits: &limits, held: None, shared: hashed.shared };
         let result = meter.change_collection(cx.now, entry, |collection| change(collection, &emitter));
         let result = result.ok_or(CommandError::WrongType)?;
         hashed.trace(cx.now, place.db, Action::Write, Some(entry));
@@ -646,7 +646,7 @@ impl<'a> LockedSlots<'a> {
         let (place, slot) = self.at(self.db, key);
         hashed.trace(cx.now, place.db, action, None);
         let Some(entry) = slot.remove_live(cx, hashed, place) else { return false };
-        hashed.hasher.discard(place, entry);
+        hashed.shared.discard(place, entry);
         place.emit(cx, Effect::Delete { key });
         true
     }
@@ -662,7 +662,7 @@ impl<'a> LockedSlots<'a> {
         let (place, slot) = self.at(self.db, key);
         let set = slot.set_deadline(hashed, place, deadline);
         if set {
-            if hashed.hasher.trace.samples(hashed.hash) {
+            if hashed.shared.trace.samples(hashed.hash) {
                 hashed.trace(cx.now, place.db, Action::Expire, slot.get(hashed));
             }
             place.emit(cx, Effect::Deadline { key, deadline });
@@ -727,7 +727,7 @@ impl<'a> LockedSlots<'a> {
         let (place, slot) = self.at(db, key);
         let replaced = slot.remove(hashed, place);
         let is_new = replacing != Replacing::Value || replaced.is_none();
-        replaced.into_iter().for_each(|old| hashed.hasher.reclaim.entry(old));
+        replaced.into_iter().for_each(|old| hashed.shared.reclaim.entry(old));
         let Some(entry) = slot.insert(cx, hashed, place, entry) else { return };
         if is_new {
             cx.notify(db, Classes::NEW, "new", key);

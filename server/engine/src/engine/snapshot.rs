@@ -45,7 +45,7 @@ use crate::format::record;
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::entry::Entry;
-use crate::store::shared::{Adopter, KeyHash, SLICE};
+use crate::store::shared::{Adopter, SLICE, Shared};
 use crate::store::slot::{Place, SlotData, SlotRef};
 use crate::store::table::Table;
 use crate::value::ScanOrder;
@@ -195,7 +195,7 @@ impl Snapshot {
     /// Works on a slot, which is locked, unless it is copied; whether more of it is left.
     fn work_on(
         &self,
-        hash: &KeyHash,
+        shared: &Shared,
         place: Place,
         slot: &SlotData,
         work: impl FnOnce(&mut Progress, &Source<'_>),
@@ -204,7 +204,7 @@ impl Snapshot {
         let Some(index) = find(&unfinished, place.db) else { return false };
         let Pending { db, progress, .. } = &mut unfinished[index];
         let progress = progress.get_or_insert_default();
-        self.with_source(hash, Place { db: *db as usize, ..place }, slot, |source| work(progress, source));
+        self.with_source(shared, Place { db: *db as usize, ..place }, slot, |source| work(progress, source));
         let is_left = !progress.is_complete();
         if !is_left {
             unfinished.remove(index);
@@ -215,7 +215,7 @@ impl Snapshot {
     /// Lets `work` save keys as those of `place`.
     fn with_source<R>(
         &self,
-        hash: &KeyHash,
+        shared: &Shared,
         place: Place,
         slot: &SlotData,
         work: impl FnOnce(&Source<'_>) -> R,
@@ -233,7 +233,7 @@ impl Snapshot {
         work(&Source {
             db: place.db,
             slot,
-            hash,
+            shared,
             order: &self.order,
             shift: self.shift,
             slice: SLICE,
@@ -268,7 +268,7 @@ impl Snapshot {
     }
 
     /// See [`Engine::drain_snapshot`].
-    fn drain(&self, hash: &KeyHash) -> bool {
+    fn drain(&self, shared: &Shared) -> bool {
         // No slot is locked here.
         let admit = &|bytes| {
             let mut is_admitted = false;
@@ -276,7 +276,7 @@ impl Snapshot {
             is_admitted
         };
         let has_saved = self.with_detached(|place, keys| {
-            self.with_source(hash, place, &SlotData::default(), |source| {
+            self.with_source(shared, place, &SlotData::default(), |source| {
                 keys.advance(&Source { admit, lacks: &|_| false, ..*source })
             })
         });
@@ -308,13 +308,13 @@ impl Snapshot {
     /// Copies what a change of a key may touch. `None` is a read at `now`, which removes what has expired.
     fn preserve_key(
         &self,
-        hash: &KeyHash,
+        shared: &Shared,
         (place, slot): (Place, &SlotData),
         key: &[u8],
         change: Option<Change<'_>>,
         now: Timestamp,
     ) {
-        self.work_on(hash, place, slot, |progress, source| {
+        self.work_on(shared, place, slot, |progress, source| {
             let entry = source.entry(key);
             let has_expired = entry.and_then(Entry::deadline).is_some_and(|deadline| deadline <= now);
             let change = match change {
@@ -332,14 +332,14 @@ impl Snapshot {
     /// Copies what a record is about to change in a slot, which is locked.
     pub(crate) fn preserve_record(
         &self,
-        hash: &KeyHash,
+        shared: &Shared,
         place: Place,
         slot: &SlotData,
         record: &record::Change<'_>,
     ) {
         // Records are applied whatever has expired.
         let prepare = |key, change| {
-            _ = self.work_on(hash, place, slot, |progress, source| progress.prepare(source, key, change))
+            _ = self.work_on(shared, place, slot, |progress, source| progress.prepare(source, key, change))
         };
         changes::of_record(record, prepare);
     }
@@ -393,7 +393,7 @@ impl Engine {
                 outline.databases.push(size);
             }
         }
-        outline.streams = self.hash().had_streams.load(Ordering::Relaxed);
+        outline.streams = self.shared().had_streams.load(Ordering::Relaxed);
         let _charge = Charge::new(SINK_BUFFER + bytes);
         let sink = sink(&outline);
         let shift = sink.time_shift();
@@ -405,7 +405,7 @@ impl Engine {
             detached: Mutex::default(),
             saving: Mutex::default(),
             detached_count: AtomicUsize::new(0),
-            order: ScanOrder::new(self.hash().tuned.limits().hash_seed),
+            order: ScanOrder::new(self.shared().tuned.limits().hash_seed),
             shift,
             history_time: OnceLock::new(),
             backlog: Mutex::default(),
@@ -413,7 +413,7 @@ impl Engine {
             handing_on: Mutex::default(),
             _charge,
         });
-        *self.hash().adopter.lock() = Some(Arc::<Snapshot>::clone(&snapshot));
+        *self.shared().adopter.lock() = Some(Arc::<Snapshot>::clone(&snapshot));
         *self.snapshot.lock() = Some(snapshot);
         self.note_followers();
         Some(outline)
@@ -443,7 +443,7 @@ impl Engine {
                 pace()?;
             }
         }
-        while snapshot.drain(self.hash()) {
+        while snapshot.drain(self.shared()) {
             pace()?;
         }
         pace()
@@ -483,7 +483,7 @@ impl Engine {
     /// Saves a slice of the keys that only the snapshot still has, and hands its backlog to the sink. It locks no slot, and must
     /// not overlap [`Self::end_snapshot`]. Returns whether more may be left.
     pub fn drain_snapshot(&self) -> bool {
-        self.running_snapshot().is_some_and(|snapshot| snapshot.drain(self.hash()))
+        self.running_snapshot().is_some_and(|snapshot| snapshot.drain(self.shared()))
     }
 
     /// `None` unless a snapshot is being taken.
@@ -520,7 +520,7 @@ impl Engine {
     ) -> bool {
         let _step = work::Step::begin("a snapshot");
         let slot = self.slot(place).force_lock();
-        let is_left = snapshot.work_on(self.hash(), place, &slot, work);
+        let is_left = snapshot.work_on(self.shared(), place, &slot, work);
         // Or this thread would have the lock again before a waiting one has woken.
         slot.unlock_fair();
         is_left
@@ -533,7 +533,7 @@ impl Engine {
             while snapshot.with_detached(|_, _| false) {}
         }
         let ended = self.snapshot.lock().take();
-        *self.hash().adopter.lock() = None;
+        *self.shared().adopter.lock() = None;
         self.note_followers();
         if let Some(snapshot) = ended {
             // Who copies one holds its lock, and has looked for a snapshot before.
@@ -573,12 +573,12 @@ impl Engine {
             for place in databases.iter().map(|&db| Place { db, slot }) {
                 let Some(data) = slots.slot(place).filter(|_| outcome.is_ok()) else { continue };
                 if change.is_some() {
-                    snapshot.work_on(self.hash(), place, data, |progress, source| {
+                    snapshot.work_on(self.shared(), place, data, |progress, source| {
                         outcome = announce(progress.memory_to_prepare(source, key));
                     });
                 }
                 if outcome.is_ok() {
-                    snapshot.preserve_key(self.hash(), (place, data), key, change, cx.now);
+                    snapshot.preserve_key(self.shared(), (place, data), key, change, cx.now);
                 }
             }
         });
@@ -589,7 +589,7 @@ impl Engine {
     #[inline]
     pub(crate) fn preserve_expired(&self, place: Place, slot: &SlotData, now: Timestamp, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {
-            snapshot.preserve_key(self.hash(), (place, slot), key, None, now);
+            snapshot.preserve_key(self.shared(), (place, slot), key, None, now);
         }
     }
 
@@ -597,7 +597,7 @@ impl Engine {
     #[inline]
     pub(crate) fn preserve_key(&self, place: Place, slot: &SlotData, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {
-            snapshot.work_on(self.hash(), place, slot, |progress, source| {
+            snapshot.work_on(self.shared(), place, slot, |progress, source| {
                 progress.prepare(source, key, Change::Any)
             });
         }
@@ -607,7 +607,7 @@ impl Engine {
     #[inline]
     pub(crate) fn preserve_evicted(&self, place: Place, slot: &SlotData, key: &[u8]) {
         if let Some(snapshot) = self.running_snapshot() {
-            snapshot.work_on(self.hash(), place, slot, |progress, source| {
+            snapshot.work_on(self.shared(), place, slot, |progress, source| {
                 let is_huge = source.entry(key).is_some_and(|entry| {
                     entry.memory_bytes() > EVICTED_AT_ONCE && !entry.has_field_deadlines()
                 });
@@ -631,7 +631,7 @@ impl Engine {
             snapshot.add_detached(place, keys);
         } else {
             let save = |source: &Source<'_>| while keys.advance(source) {};
-            work::uncounted(|| snapshot.with_source(self.hash(), place, &SlotData::default(), save));
+            work::uncounted(|| snapshot.with_source(self.shared(), place, &SlotData::default(), save));
         }
         Table::default()
     }
@@ -642,7 +642,7 @@ impl Engine {
         (here, left): (Place, &mut SlotData),
         (there, right): (Place, &mut SlotData),
     ) {
-        left.swap((self.hash(), here), right, (self.hash(), there));
+        left.swap((self.shared(), here), right, (self.shared(), there));
         let Some(snapshot) = self.running_snapshot() else { return };
         let mut unfinished = snapshot.slots[here.slot.index()].lock();
         for (index, db) in [(find(&unfinished, here.db), there.db), (find(&unfinished, there.db), here.db)] {

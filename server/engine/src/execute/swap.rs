@@ -21,7 +21,7 @@ use crate::execute::work_off;
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::slot::{Hashed, Place, SlotCell, SlotData};
+use crate::store::slot::{Place, SlotCell, SlotData};
 
 /// Exchanges two databases.
 pub(super) fn swapdb(
@@ -50,10 +50,10 @@ pub(super) fn swapdb(
 impl Engine {
     /// Lets `load` fill an empty engine whose keys [`Self::replace_with`] can take over. Commands go on meanwhile.
     pub fn load_aside<T, E>(&self, load: impl FnOnce(&Self) -> Result<T, E>) -> Result<(Self, T), E> {
-        let hash_seed = self.hash().tuned.limits().hash_seed;
+        let hash_seed = self.shared().tuned.limits().hash_seed;
         let other = Self::new(EngineOptions { databases: self.databases(), in_cluster: false, hash_seed })
             .with_compression_of(self);
-        other.hash().align_queues_with(self.hash());
+        other.shared().align_queues_with(self.shared());
         load(&other).map(|loaded| (other, loaded))
     }
 
@@ -65,15 +65,21 @@ impl Engine {
             for slot in other.occupied(db, 0) {
                 let place = Place { db, slot };
                 let mut own = self.slot(place).force_lock();
-                own.swap((self.hash(), place), &mut other.slot(place).force_lock(), (other.hash(), place));
-                own.touch_live(self.hash(), cx.now);
+                own.swap(
+                    (self.shared(), place),
+                    &mut other.slot(place).force_lock(),
+                    (other.shared(), place),
+                );
+                own.touch_live(self.shared(), cx.now);
             }
             self.wheels(db).into_iter().for_each(|wheels| wheels.swap(&loaded.wheels));
-            self.hash().compression.reset(db);
+            self.shared().compression.reset(db);
         }
         self.change_stored_definitions(|all| *all = other.definitions());
         *self.skipped_indexes() = other.take_skipped_indexes();
-        self.hash().had_streams.fetch_or(other.hash().had_streams.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.shared()
+            .had_streams
+            .fetch_or(other.shared().had_streams.load(Ordering::Relaxed), Ordering::Relaxed);
         self.serve_all_anew(cx);
     }
 
@@ -96,16 +102,16 @@ impl Engine {
             // That may have emptied both, and a replica refuses to swap empty slots.
             if left.len() + right.len() > 0 {
                 // A watched key changes if it is there before or after.
-                left.touch_live(self.hash(), cx.now);
-                right.touch_live(self.hash(), cx.now);
+                left.touch_live(self.shared(), cx.now);
+                right.touch_live(self.shared(), cx.now);
                 self.swap_slots((*place, left), (*there, right));
-                left.touch_live(self.hash(), cx.now);
-                right.touch_live(self.hash(), cx.now);
+                left.touch_live(self.shared(), cx.now);
+                right.touch_live(self.shared(), cx.now);
                 place.emit(cx, Effect::SwapSlot { with: other });
             }
         }
         cx.sink.part();
-        [one, other].into_iter().for_each(|db| self.hash().compression.reset(db));
+        [one, other].into_iter().for_each(|db| self.shared().compression.reset(db));
         self.tell_observer(|observer| observer.all_changed());
         self.databases.get_or_create(one).wheels.swap(&self.databases.get_or_create(other).wheels);
         if self.is_followed() {
@@ -154,7 +160,7 @@ impl Engine {
         for key in keys {
             self.preserve_expired(here, left, cx.now, &key);
             self.preserve_expired(there, right, cx.now, &key);
-            let key = Hashed { bytes: &key, hash: self.hash().of(&key), hasher: self.hash() };
+            let key = self.shared().hashed(&key);
             left.live(cx, key, here);
             right.live(cx, key, there);
         }

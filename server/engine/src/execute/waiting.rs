@@ -27,7 +27,7 @@ use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
 use crate::store::mark::{OnBusy, Respect};
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 use crate::store::waiter::{Demand, Mailbox, Outcome, Waiter};
 use crate::value::{Kind, List};
 
@@ -72,7 +72,7 @@ impl Engine {
     /// to be the primary's. Who waits for an element is sent away: a copy gives nobody anything. To be called while no thread has a
     /// turn.
     pub fn set_passive(&self, passive: bool) {
-        self.hash().passive.store(passive, Ordering::Relaxed);
+        self.shared().passive.store(passive, Ordering::Relaxed);
         if passive {
             Slot::all().for_each(|slot| self.dismiss(slot));
         }
@@ -80,7 +80,7 @@ impl Engine {
 
     /// Stops expiry and eviction as [`Self::set_passive`] does, whatever the node's role. Call it under the global lock.
     pub fn set_frozen(&self, frozen: bool) {
-        if !self.hash().frozen.swap(frozen, Ordering::Relaxed) && frozen {
+        if !self.shared().frozen.swap(frozen, Ordering::Relaxed) && frozen {
             Slot::all().for_each(|slot| self.dismiss(slot));
         }
     }
@@ -95,7 +95,7 @@ impl Engine {
         let Demand::Stream(reader) = &wait.waiter.demand else { return false };
         wait.keys.iter().any(|(place, key)| {
             let Some(slot) = self.slot(*place).lock(OnBusy::Defer, Respect::Nobody) else { return false };
-            let entry = slot.get(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() });
+            let entry = slot.get(self.shared().hashed(key));
             matches!(typed(entry.map(|entry| entry.value())), Ok(Some(stream)) if reader.has_answer(stream, key, now))
         })
     }

@@ -16,7 +16,7 @@ use crate::engine::{Engine, Refused};
 use crate::store::attention::Watcher;
 use crate::store::context::Context;
 use crate::store::mark::{Cause, Conflict};
-use crate::store::slot::{Gate, Hashed, Place};
+use crate::store::slot::{Gate, Place};
 
 /// Whether a key that one client watches has changed, for others to look at.
 #[derive(Debug, Clone)]
@@ -107,7 +107,7 @@ impl Engine {
         let open = locked.and_then(|data| (data.gate == Gate::Open).then_some(data).ok_or(Refused { slot }));
         let mut data = open.inspect_err(|_| _ = watching.keys.remove(&(place, key.into())))?;
         self.preserve_expired(place, &data, cx.now, key);
-        data.unused(cx, Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place);
+        data.unused(cx, self.shared().hashed(key), place);
         watching.bytes += key.len();
         data.attention_mut().watch(key, &watching.watcher);
         Ok(())

@@ -9,7 +9,7 @@ use nuthatch_search::{Change, KeyType};
 use super::account::{Account, Event, cost};
 use super::entry::Entry;
 use super::indexes::key_type;
-use super::shared::KeyHash;
+use super::shared::Shared;
 use super::slot::Place;
 use crate::value::{Collection, Kind, is_hash};
 
@@ -24,7 +24,7 @@ bitflags! {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Meter<'a> {
-    pub(super) hasher: &'a KeyHash,
+    pub(super) shared: &'a Shared,
     pub(super) at: Place,
     pub(super) hooks: Hooks,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Meter<'a> {
 impl<'a> Meter<'a> {
     #[inline]
     fn account(self) -> Option<&'a Account> {
-        self.hooks.contains(Hooks::ACCOUNT).then(|| self.hasher.account(self.at.db))
+        self.hooks.contains(Hooks::ACCOUNT).then(|| self.shared.account(self.at.db))
     }
 
     #[inline]
@@ -81,10 +81,10 @@ impl<'a> Meter<'a> {
         if !is_hash::<C>() {
             return self.change(entry, change);
         }
-        if self.hasher.compression.concerns(entry) && entry.kind() != Some(Kind::Hash) {
+        if self.shared.compression.concerns(entry) && entry.kind() != Some(Kind::Hash) {
             return None;
         }
-        self.change(entry, |entry| self.hasher.compression.change(self.at.db, now, entry, change))
+        self.change(entry, |entry| self.shared.compression.change(self.at.db, now, entry, change))
     }
 
     /// The same for any change that can alter its size. With `None`, indexes do not hear of it.
@@ -114,14 +114,14 @@ impl<'a> Meter<'a> {
 
     pub(crate) fn mark(self, key_type: Option<KeyType>, key: &[u8], change: Change) {
         if let Some(key_type) = key_type.filter(|_| self.hooks.contains(Hooks::INDEXES)) {
-            self.hasher.indexes.mark(self.at, key_type, key, change);
+            self.shared.indexes.mark(self.at, key_type, key, change);
         }
     }
 
     /// For a slot whose entries are all removed or replaced.
     pub(crate) fn mark_slot(self) {
         if self.hooks.contains(Hooks::INDEXES) {
-            self.hasher.indexes.mark_slot(self.at);
+            self.shared.indexes.mark_slot(self.at);
         }
     }
 

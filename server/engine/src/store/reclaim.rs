@@ -310,9 +310,9 @@ mod tests {
         for number in 0..20_000 {
             bench.run(&format!("SET {number} x"));
         }
-        let hash = bench.engine.hash();
+        let shared = bench.engine.shared();
         for (slot, mut data) in bench.engine.slots(0) {
-            hash.reclaim.table_later(data.clear(hash, crate::store::slot::Place { db: 0, slot }));
+            shared.reclaim.table_later(data.clear(shared, crate::store::slot::Place { db: 0, slot }));
         }
         assert_eq!(bench.engine.lazyfree().pending, 20_000);
         while bench.engine.reclaim(100) > 0 {}

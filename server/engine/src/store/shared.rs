@@ -1,10 +1,8 @@
 //! State that all slots of an engine share.
 
-use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use foldhash::fast::FixedState;
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
@@ -12,9 +10,10 @@ use crate::store::account::Account;
 use crate::store::compression::Compression;
 use crate::store::entry::Entry;
 use crate::store::indexes::Indexes;
+use crate::store::key_hash::KeyHash;
 use crate::store::occupied::Occupied;
 use crate::store::reclaim::Reclaim;
-use crate::store::slot::Place;
+use crate::store::slot::{Hashed, Place};
 use crate::store::stamp::{Kind, PolicyChange, Stamp, Used};
 use crate::store::standing::Queues;
 use crate::store::trace::Trace;
@@ -23,11 +22,9 @@ use crate::store::tuning::{Tuned, Uses};
 /// A snapshot copies about so many bytes under a lock, and a larger value in several slices.
 pub(crate) const SLICE: usize = if cfg!(test) { 64 } else { 256 * 1024 };
 
-/// What all slots have in common: the keyed hash of their tables, what may be tuned in them (the limits of the
-/// collections bring the same seed), whether they are copies, where their garbage goes, which have keys, and
-/// who left them.
-pub(crate) struct KeyHash {
-    function: HashFunction,
+/// What all slots of an engine have in common.
+pub(crate) struct Shared {
+    pub(crate) hash: KeyHash,
     pub(crate) tuned: Tuned,
     /// Shared with engines that load data for this one.
     pub(crate) compression: Arc<Compression>,
@@ -61,10 +58,10 @@ const COUNT: u8 = 1;
 const QUEUE: u8 = 2;
 const DENSITY: u8 = 3;
 
-impl KeyHash {
+impl Shared {
     pub(crate) fn new(seed: u64, databases: usize) -> Self {
         Self {
-            function: HashFunction(FixedState::with_seed(seed)),
+            hash: KeyHash::new(seed),
             tuned: Tuned::new(seed),
             compression: Arc::new(Compression::new(databases)),
             reclaim: Reclaim::default(),
@@ -88,8 +85,8 @@ impl KeyHash {
     }
 
     #[inline]
-    pub(crate) fn of(&self, key: &[u8]) -> u64 {
-        self.function.of(key)
+    pub(crate) fn hashed<'k>(&'k self, key: &'k [u8]) -> Hashed<'k> {
+        Hashed { bytes: key, hash: self.hash.of(key), shared: self }
     }
 
     /// What the stamps of a database's keys mean.
@@ -185,24 +182,6 @@ impl KeyHash {
     fn offer_to_snapshot(&self, place: Place, entry: Entry) -> Option<Entry> {
         let Some(adopter) = self.adopter.lock().clone() else { return Some(entry) };
         adopter.adopt(place, entry)
-    }
-
-    /// The function alone, for one who is to know hashes without the engine.
-    pub(crate) fn function(&self) -> HashFunction {
-        self.function.clone()
-    }
-}
-
-/// The keyed hash of keys.
-#[derive(Debug, Clone)]
-pub(crate) struct HashFunction(FixedState);
-
-impl HashFunction {
-    #[inline]
-    pub(crate) fn of(&self, key: &[u8]) -> u64 {
-        let mut hasher = self.0.build_hasher();
-        hasher.write(key);
-        hasher.finish()
     }
 }
 

@@ -34,7 +34,8 @@ use crate::base::notice::Classes;
 use crate::base::{prefetch, work};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::shared::KeyHash;
+use crate::store::key_hash::KeyHash;
+use crate::store::shared::Shared;
 use crate::store::tuning::Uses;
 use crate::store::waiter::Waiter;
 use crate::value::{Kind, Object};
@@ -55,21 +56,21 @@ pub enum Gate {
     Shut,
 }
 
-/// A key and its hash, and the hasher for the keys that may have to move for it.
+/// A key and its hash, with the state that a change of its slot needs.
 #[derive(Clone, Copy)]
 pub(crate) struct Hashed<'a> {
     pub(crate) bytes: &'a [u8],
     pub(crate) hash: u64,
-    pub(crate) hasher: &'a KeyHash,
+    pub(crate) shared: &'a Shared,
 }
 
 impl Hashed<'_> {
     /// Reports an action on a sampled key, with the key's entry if the action has changed it.
     #[inline(always)]
     pub(crate) fn trace(self, now: Timestamp, db: usize, action: Action, entry: Option<&Entry>) {
-        if self.hasher.trace.samples(self.hash) {
+        if self.shared.trace.samples(self.hash) {
             let name = if action == Action::Miss { self.bytes } else { &[] };
-            self.hasher.trace.push(KeyId::new(self.hash, db), now, action, entry, name);
+            self.shared.trace.push(KeyId::new(self.hash, db), now, action, entry, name);
         }
     }
 }
@@ -153,48 +154,48 @@ pub(crate) enum NewDeadline {
 
 /// Whether another use would leave the usage bits as they are. After a change of policy, a current time must still be converted.
 #[inline]
-fn is_use_recorded(cx: &Context<'_>, hasher: &KeyHash, db: usize, entry: &Entry) -> bool {
-    entry.stamp() == Stamp::time(cx.now) && hasher.uses(db) == Uses::Time
+fn is_use_recorded(cx: &Context<'_>, shared: &Shared, db: usize, entry: &Entry) -> bool {
+    entry.stamp() == Stamp::time(cx.now) && shared.uses(db) == Uses::Time
 }
 
 /// Puts down that the key is used now.
 #[inline(never)]
-fn renew(cx: &mut Context<'_>, hasher: &KeyHash, db: usize, entry: &mut Entry) {
+fn renew(cx: &mut Context<'_>, shared: &Shared, db: usize, entry: &mut Entry) {
     if cx.no_touch {
         return;
     }
-    let uses = hasher.uses(db);
+    let uses = shared.uses(db);
     // A time needs no earlier value, and reading that would add 1% to a GET.
     let stamp = if uses == Uses::Time {
         Stamp::time(cx.now)
     } else {
-        hasher.usage(db, entry, uses, cx.now).renewed(uses, hasher.queues(db), cx.now, cx.rng)
+        shared.usage(db, entry, uses, cx.now).renewed(uses, shared.queues(db), cx.now, cx.rng)
     };
     entry.set_used(stamp);
 }
 
-fn show_hidden_fields(hasher: &KeyHash, entry: &mut Entry) {
+fn show_hidden_fields(shared: &Shared, entry: &mut Entry) {
     if let Some(hash) = entry.object_mut().and_then(Object::expiring_mut) {
-        hash.show_hidden(&hasher.tuned.limits());
+        hash.show_hidden(&shared.tuned.limits());
     }
 }
 
 impl SlotData {
     #[inline]
-    pub(crate) fn meter<'h>(&self, hasher: &'h KeyHash, at: Place) -> Meter<'h> {
-        Meter { hasher, at, hooks: self.hooks }
+    pub(crate) fn meter<'h>(&self, shared: &'h Shared, at: Place) -> Meter<'h> {
+        Meter { shared, at, hooks: self.hooks }
     }
 
     /// Adds its entries to the database's account, or takes them out.
-    pub(crate) fn set_counted(&mut self, hasher: &KeyHash, at: Place, is_counted: bool) {
-        let known = self.meter(hasher, at).take();
+    pub(crate) fn set_counted(&mut self, shared: &Shared, at: Place, is_counted: bool) {
+        let known = self.meter(shared, at).take();
         self.hooks.set(Hooks::ACCOUNT, is_counted);
-        self.book(hasher, at, known);
+        self.book(shared, at, known);
     }
 
-    fn book(&self, hasher: &KeyHash, at: Place, known: Option<i64>) {
+    fn book(&self, shared: &Shared, at: Place, known: Option<i64>) {
         if self.hooks.contains(Hooks::ACCOUNT) {
-            self.meter(hasher, at).add(known.unwrap_or_else(|| self.iter().map(cost).sum()));
+            self.meter(shared, at).add(known.unwrap_or_else(|| self.iter().map(cost).sum()));
         }
     }
 
@@ -264,10 +265,10 @@ impl SlotData {
     }
 
     /// Tells those who watch a key that is there and alive that it changed: all keys are about to go.
-    pub(crate) fn touch_live(&mut self, hasher: &KeyHash, now: Timestamp) {
+    pub(crate) fn touch_live(&mut self, shared: &Shared, now: Timestamp) {
         let Self { table, attention: Some(attention), .. } = self else { return };
         attention.touch_where(|key| {
-            let entry = table.locate(hasher.of(key), key).and_then(|place| table.get(place));
+            let entry = table.locate(shared.hash.of(key), key).and_then(|place| table.get(place));
             entry.is_some_and(|entry| entry.deadline().is_none_or(|deadline| deadline > now))
         });
         self.attend_less(|_| {});
@@ -311,14 +312,14 @@ impl SlotData {
     }
 
     /// The entry of a key, which counts as used; one whose deadline has passed is removed first, which emits its
-    /// deletion (unless it is to stay: [`Context::keep_expired`], [`KeyHash::is_passive`]; or is seen all the same:
+    /// deletion (unless it is to stay: [`Context::keep_expired`], [`Shared::is_passive`]; or is seen all the same:
     /// [`Context::sees_expired`]), and so is every field of a hash.
     #[inline]
     pub(crate) fn live(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<&mut Entry> {
         let place = self.locate_live(cx, key, at)?;
         let entry = self.table.get_mut(place)?;
-        if !is_use_recorded(cx, key.hasher, at.db, entry) {
-            renew(cx, key.hasher, at.db, entry);
+        if !is_use_recorded(cx, key.shared, at.db, entry) {
+            renew(cx, key.shared, at.db, entry);
         }
         Some(entry)
     }
@@ -335,37 +336,37 @@ impl SlotData {
         if let Some(entry) =
             self.table.locate(key.hash, key.bytes).and_then(|place| self.table.get_mut(place))
         {
-            renew(cx, key.hasher, at.db, entry);
+            renew(cx, key.shared, at.db, entry);
         }
     }
 
     /// Whether a key is still stored although its time has come, and is ours to remove.
     pub(crate) fn is_overdue(&self, now: Timestamp, key: Hashed<'_>) -> bool {
         let entry = self.table.locate(key.hash, key.bytes).and_then(|place| self.table.get(place));
-        !key.hasher.is_passive() && entry.and_then(Entry::deadline).is_some_and(|deadline| deadline <= now)
+        !key.shared.is_passive() && entry.and_then(Entry::deadline).is_some_and(|deadline| deadline <= now)
     }
 
     /// The entry of a key as it is stored, whether or not its time or that of a field has come; it counts as used.
     pub(crate) fn stored(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<&mut Entry> {
-        let meter = self.meter(key.hasher, at);
+        let meter = self.meter(key.shared, at);
         let place = self.table.locate(key.hash, key.bytes)?;
         let entry = self.table.get_mut(place)?;
-        if !is_use_recorded(cx, key.hasher, at.db, entry) {
-            renew(cx, key.hasher, at.db, entry);
+        if !is_use_recorded(cx, key.shared, at.db, entry) {
+            renew(cx, key.shared, at.db, entry);
         }
         if entry.has_field_deadlines() {
-            meter.change(entry, |entry| show_hidden_fields(key.hasher, entry));
+            meter.change(entry, |entry| show_hidden_fields(key.shared, entry));
         }
         Some(entry)
     }
 
     /// The same for somebody who copies the key, which is no use of it.
     pub(crate) fn whole(&mut self, key: Hashed<'_>, at: Place) -> Option<&Entry> {
-        let meter = self.meter(key.hasher, at);
+        let meter = self.meter(key.shared, at);
         let place = self.table.locate(key.hash, key.bytes)?;
         let entry = self.table.get_mut(place)?;
         if entry.has_field_deadlines() {
-            meter.change(entry, |entry| show_hidden_fields(key.hasher, entry));
+            meter.change(entry, |entry| show_hidden_fields(key.shared, entry));
         }
         Some(entry)
     }
@@ -391,11 +392,11 @@ impl SlotData {
 
     #[cold]
     fn expire(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, place: table::Place, at: Place) {
-        if cx.keep_expired || key.hasher.is_passive() {
+        if cx.keep_expired || key.shared.is_passive() {
             return;
         }
-        if let Some(entry) = self.remove_at(key.hasher, place, at) {
-            key.hasher.discard(at, entry);
+        if let Some(entry) = self.remove_at(key.shared, place, at) {
+            key.shared.discard(at, entry);
         }
         self.touch(key.bytes);
         at.tell_expired(cx, key.bytes);
@@ -412,14 +413,14 @@ impl SlotData {
         at: Place,
         most: usize,
     ) -> bool {
-        let meter = self.meter(key.hasher, at);
+        let meter = self.meter(key.shared, at);
         let Some(entry) = self.table.get_mut(place) else { return true };
-        let only_hides = cx.keep_expired || key.hasher.is_passive();
+        let only_hides = cx.keep_expired || key.shared.is_passive();
         // Every read of such a hash comes here, so indexes hear only of removals.
         let is_empty = meter.change_as(None, entry, |entry| {
             let hash = entry.object_mut()?.expiring_mut()?;
             if cx.sees_expired || hash.hides_live_field(cx.now) {
-                hash.show_hidden(&key.hasher.tuned.limits());
+                hash.show_hidden(&key.shared.tuned.limits());
             }
             hash.next_deadline().filter(|&next| next <= cx.now && !cx.sees_expired)?;
             if only_hides {
@@ -443,7 +444,7 @@ impl SlotData {
         self.touch(key.bytes);
         cx.notify(at.db, Classes::HASH, "hexpired", key.bytes);
         if is_empty {
-            self.remove_at(key.hasher, place, at);
+            self.remove_at(key.shared, place, at);
             cx.notify(at.db, Classes::GENERIC, "del", key.bytes);
         } else {
             self.note_field_deadlines(key);
@@ -493,7 +494,7 @@ impl SlotData {
     pub(crate) fn expire_near(
         &mut self,
         cx: &mut Context<'_>,
-        hasher: &KeyHash,
+        shared: &Shared,
         at: Place,
         leading: u32,
         bits: u32,
@@ -509,7 +510,7 @@ impl SlotData {
         });
         let mut calls = SmallVec::new();
         for key in near {
-            let key = Hashed { bytes: &key, hash: hasher.of(&key), hasher };
+            let key = shared.hashed(&key);
             let Some(place) = self.table.locate(key.hash, key.bytes) else { continue };
             let has_expired =
                 self.table.get(place).and_then(Entry::deadline).is_some_and(|time| time <= cx.now);
@@ -529,9 +530,9 @@ impl SlotData {
         calls
     }
 
-    fn remove_at(&mut self, hasher: &KeyHash, place: table::Place, at: Place) -> Option<Entry> {
-        let entry = self.table.remove(hasher, place)?;
-        self.meter(hasher, at).remove(&entry);
+    fn remove_at(&mut self, shared: &Shared, place: table::Place, at: Place) -> Option<Entry> {
+        let entry = self.table.remove(&shared.hash, place)?;
+        self.meter(shared, at).remove(&entry);
         self.count_deadline(entry.deadline(), None);
         self.count_field_deadlines(entry.has_field_deadlines(), false);
         if let Some(attention) = &self.attention {
@@ -551,7 +552,7 @@ impl SlotData {
         deadline: NewDeadline,
     ) -> Option<Timestamp> {
         let request = cx.request;
-        let meter = self.meter(key.hasher, at);
+        let meter = self.meter(key.shared, at);
         let Some(entry) = self.live(cx, key, at) else {
             let deadline = match deadline {
                 NewDeadline::Clear | NewDeadline::Keep => None,
@@ -569,9 +570,9 @@ impl SlotData {
         };
         let set = |entry: &mut Entry| entry.set_string_in(request, value, after);
         if let Some(old) =
-            meter.change(entry, |entry| key.hasher.compression.overwrite(at.db, cx.now, entry, set))
+            meter.change(entry, |entry| key.shared.compression.overwrite(at.db, cx.now, entry, set))
         {
-            key.hasher.reclaim.entry(old);
+            key.shared.reclaim.entry(old);
         }
         key.trace(cx.now, at.db, Action::Write, Some(entry));
         self.count_deadline(before, after);
@@ -588,7 +589,7 @@ impl SlotData {
         value: &[u8],
         deadline: Option<Timestamp>,
     ) {
-        let meter = self.meter(key.hasher, at);
+        let meter = self.meter(key.shared, at);
         let Some(entry) = self.stored(cx, key, at) else {
             self.insert(cx, key, at, Entry::string(key.bytes, value, deadline));
             return;
@@ -596,9 +597,9 @@ impl SlotData {
         let (before, had_fields) = (entry.deadline(), entry.has_field_deadlines());
         let set = |entry: &mut Entry| entry.set_string(value, deadline);
         if let Some(old) =
-            meter.change(entry, |entry| key.hasher.compression.overwrite(at.db, cx.now, entry, set))
+            meter.change(entry, |entry| key.shared.compression.overwrite(at.db, cx.now, entry, set))
         {
-            key.hasher.reclaim.entry(old);
+            key.shared.reclaim.entry(old);
         }
         self.count_deadline(before, deadline);
         self.count_field_deadlines(had_fields, false);
@@ -612,28 +613,28 @@ impl SlotData {
         at: Place,
         mut entry: Entry,
     ) -> Option<&Entry> {
-        let meter = self.meter(key.hasher, at);
-        key.hasher.compression.insert(at.db, &mut entry);
+        let meter = self.meter(key.shared, at);
+        key.shared.compression.insert(at.db, &mut entry);
         meter.insert(&entry);
         if self.gate == Gate::Open {
             key.trace(cx.now, at.db, Action::Write, Some(&entry));
         }
-        entry.set_stamp(Stamp::initial(key.hasher.uses(at.db), key.hasher.queues(at.db), key.hash, cx.now));
+        entry.set_stamp(Stamp::initial(key.shared.uses(at.db), key.shared.queues(at.db), key.hash, cx.now));
         self.count_deadline(None, entry.deadline());
         self.count_field_deadlines(false, entry.has_field_deadlines());
         if entry.kind() == Some(Kind::Stream) {
-            key.hasher.had_streams.store(true, Ordering::Relaxed);
+            key.shared.had_streams.store(true, Ordering::Relaxed);
         }
         if self.table.len() == 0 {
-            key.hasher.occupied.note(at);
+            key.shared.occupied.note(at);
         }
-        let place = self.table.insert(key.hasher, key.hash, entry);
+        let place = self.table.insert(&key.shared.hash, key.hash, entry);
         self.table.get(place)
     }
 
     /// Says of a key how it was used elsewhere, as far as the policy asks.
     pub(crate) fn set_used(&mut self, key: Hashed<'_>, at: Place, now: Timestamp, used: Used) {
-        let Some(stamp) = used.stamp(now, key.hasher.uses(at.db), key.hasher.queues(at.db)) else { return };
+        let Some(stamp) = used.stamp(now, key.shared.uses(at.db), key.shared.queues(at.db)) else { return };
         let place = self.table.locate(key.hash, key.bytes);
         if let Some(entry) = place.and_then(|place| self.table.get_mut(place)) {
             entry.set_stamp(stamp);
@@ -641,8 +642,8 @@ impl SlotData {
     }
 
     /// Says of a key, if it is there, how it was used.
-    pub(crate) fn set_stamp(&mut self, hasher: &KeyHash, key: &[u8], stamp: Stamp) {
-        let place = self.table.locate(hasher.of(key), key);
+    pub(crate) fn set_stamp(&mut self, shared: &Shared, key: &[u8], stamp: Stamp) {
+        let place = self.table.locate(shared.hash.of(key), key);
         if let Some(entry) = place.and_then(|place| self.table.get_mut(place)) {
             entry.set_stamp(stamp);
         }
@@ -656,18 +657,18 @@ impl SlotData {
     /// Takes the entry out, expired or not.
     pub(crate) fn remove(&mut self, key: Hashed<'_>, at: Place) -> Option<Entry> {
         let place = self.table.locate(key.hash, key.bytes)?;
-        self.remove_at(key.hasher, place, at)
+        self.remove_at(key.shared, place, at)
     }
 
     /// Takes the entry out if it is live.
     pub(crate) fn remove_live(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<Entry> {
         let place = self.locate_live(cx, key, at)?;
-        self.remove_at(key.hasher, place, at)
+        self.remove_at(key.shared, place, at)
     }
 
     /// Sets or clears the deadline of a key that is there; whether it is.
     pub(crate) fn set_deadline(&mut self, key: Hashed<'_>, at: Place, deadline: Option<Timestamp>) -> bool {
-        let meter = self.meter(key.hasher, at);
+        let meter = self.meter(key.shared, at);
         let Some(place) = self.table.locate(key.hash, key.bytes) else { return false };
         let Some(entry) = self.table.get_mut(place) else { return false };
         let before = entry.deadline();
@@ -679,15 +680,15 @@ impl SlotData {
     /// Lets `change` compress or decompress an entry.
     pub(crate) fn change_encoding(
         &mut self,
-        hasher: &KeyHash,
+        shared: &Shared,
         at: Place,
         place: table::Place,
         change: impl FnOnce(&mut Entry),
     ) {
-        let meter = self.meter(hasher, at);
+        let meter = self.meter(shared, at);
         if let Some(entry) = self.table.get_mut(place) {
             meter.change_as(None, entry, change);
-            let key = Hashed { bytes: entry.key(), hash: hasher.of(entry.key()), hasher };
+            let key = shared.hashed(entry.key());
             key.trace(Timestamp(0), at.db, Action::Resize, Some(entry));
         }
     }
@@ -757,35 +758,35 @@ impl SlotData {
     /// Exchanges the keys with those of another slot; the gates stay.
     pub(crate) fn swap(
         &mut self,
-        (hasher, here): (&KeyHash, Place),
+        (shared, here): (&Shared, Place),
         other: &mut Self,
-        (other_hasher, there): (&KeyHash, Place),
+        (other_shared, there): (&Shared, Place),
     ) {
-        let (leaving, arriving) = (self.meter(hasher, here).take(), other.meter(other_hasher, there).take());
-        hasher.trace.note_bulk_change();
+        let (leaving, arriving) = (self.meter(shared, here).take(), other.meter(other_shared, there).take());
+        shared.trace.note_bulk_change();
         std::mem::swap(&mut self.table, &mut other.table);
         std::mem::swap(&mut self.expiring, &mut other.expiring);
         std::mem::swap(&mut self.deadlines, &mut other.deadlines);
         std::mem::swap(&mut self.with_field_deadlines, &mut other.with_field_deadlines);
-        self.book(hasher, here, arriving);
-        other.book(other_hasher, there, leaving);
-        self.meter(hasher, here).mark_slot();
-        other.meter(other_hasher, there).mark_slot();
-        for (slot, hasher, place) in [(&*self, hasher, here), (&*other, other_hasher, there)] {
+        self.book(shared, here, arriving);
+        other.book(other_shared, there, leaving);
+        self.meter(shared, here).mark_slot();
+        other.meter(other_shared, there).mark_slot();
+        for (slot, shared, place) in [(&*self, shared, here), (&*other, other_shared, there)] {
             if slot.len() > 0 {
-                hasher.occupied.note(place);
+                shared.occupied.note(place);
             }
         }
     }
 
     /// Removes everything.
-    pub(crate) fn clear(&mut self, hasher: &KeyHash, at: Place) -> Table {
-        self.meter(hasher, at).take();
+    pub(crate) fn clear(&mut self, shared: &Shared, at: Place) -> Table {
+        self.meter(shared, at).take();
         if self.len() > 0 {
-            self.meter(hasher, at).mark_slot();
+            self.meter(shared, at).mark_slot();
         }
         if self.gate == Gate::Open && self.len() > 0 {
-            hasher.compression.note_cleared_slot(at.db);
+            shared.compression.note_cleared_slot(at.db);
         }
         if let Some(attention) = &self.attention {
             attention.awaited().for_each(|key| attention.recall(key));

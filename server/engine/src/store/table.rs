@@ -21,7 +21,7 @@ use segment::{Fingerprint, Segment};
 
 use super::entry::Entry;
 use crate::base::rng::Rng;
-use crate::store::shared::KeyHash;
+use crate::store::key_hash::KeyHash;
 
 /// How many bits of a hash a cursor has. With the 14 bits of a slot that makes 53, which a double holds exactly.
 pub(crate) const CURSOR_BITS: u32 = 39;
@@ -378,7 +378,7 @@ mod tests {
 
     impl Checked {
         fn new() -> Self {
-            Self { table: Table::default(), hasher: KeyHash::new(3, 1), keys: BTreeSet::new() }
+            Self { table: Table::default(), hasher: KeyHash::new(3), keys: BTreeSet::new() }
         }
 
         fn insert(&mut self, number: u32) {

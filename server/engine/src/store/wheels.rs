@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::store::context::Context;
-use crate::store::shared::KeyHash;
+use crate::store::shared::Shared;
 use crate::store::table::Table;
 #[cfg(test)]
 pub(crate) use rebuild::{COMPARE_EVERY, COMPARE_FROM};
@@ -134,7 +134,7 @@ impl Wheels {
     }
 
     /// Does a slice of a rebuild, and returns whether there was one to do.
-    pub(crate) fn rebuild(&self, now: Timestamp, hasher: &KeyHash, next_slot: NextSlot<'_, '_>) -> bool {
+    pub(crate) fn rebuild(&self, now: Timestamp, shared: &Shared, next_slot: NextSlot<'_, '_>) -> bool {
         // The fixed order finishes one wheel before the next, so few exist twice.
         for (number, group) in self.groups.iter().enumerate() {
             let first = number << GROUP_BITS;
@@ -142,7 +142,7 @@ impl Wheels {
                 |within| next_slot(first + within).filter(|(slot, _)| slot.index() >> GROUP_BITS == number);
             if let Some(group) = group.get()
                 && let Some(mut rebuild) = group.rebuild.try_lock()
-                && rebuild.step(now, hasher, &group.hints, &in_group)
+                && rebuild.step(now, shared, &group.hints, &in_group)
             {
                 return true;
             }

@@ -114,7 +114,7 @@ impl Engine {
     }
 
     fn loose(&self, record: &Record<'_>) -> Option<Loose> {
-        Loose::of(&record.change, &self.hash().tuned.limits())
+        Loose::of(&record.change, &self.shared().tuned.limits())
     }
 
     /// Does the rest of [`Self::apply`].

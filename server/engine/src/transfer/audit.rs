@@ -22,7 +22,7 @@ use crate::engine::everywhere::PATIENCE;
 use crate::engine::locked::Guard;
 use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::mark::Respect;
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 use crate::transfer::digest::{self, Digest, SPAN, SlotDigest};
 use crate::value::stream::{Position, StreamChange};
 use crate::value::{IntegerText, Item, Object};
@@ -193,7 +193,7 @@ impl Engine {
 
     fn stored<'s>(&self, slots: &'s mut Slots<'_>, db: usize, key: &[u8]) -> Option<&'s Entry> {
         let (place, slot) = slots.iter_mut().find(|(place, _)| place.db == db)?;
-        slot.whole(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, *place)
+        slot.whole(self.shared().hashed(key), *place)
     }
 
     /// The next excerpt of a task, and how long its longest element is. What is left of it, and the large values that were found, go to the audit.

@@ -21,7 +21,7 @@ use crate::engine::locked::Guard;
 use crate::format::record;
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, ValueRef};
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 use crate::transfer::audit::Excerpt;
 use crate::value::module::{Field, Module};
 use crate::value::stream::{Position, StreamChange};
@@ -176,9 +176,7 @@ impl Engine {
         let place = Place { db, slot: Slot::of_key(key) };
         let Some(cell) = self.existing_slot(place) else { return Digest::default() };
         let slot = cell.force_lock();
-        slot.get(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() })
-            .and_then(|entry| value(entry, Seen::At(now)))
-            .unwrap_or_default()
+        slot.get(self.shared().hashed(key)).and_then(|entry| value(entry, Seen::At(now))).unwrap_or_default()
     }
 }
 

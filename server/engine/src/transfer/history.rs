@@ -9,7 +9,7 @@ use nuthatch_proto::slot::Slot;
 
 use crate::engine::Engine;
 use crate::format::rdb::file;
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 use crate::transfer::piece::BadPiece;
 
 const PIECE_LEN: usize = 1 << 20;
@@ -17,12 +17,12 @@ const PIECE_LEN: usize = 1 << 20;
 impl Engine {
     /// Makes slot copies and MIGRATE carry eviction history as of `now`, or none. The caller keeps the time current.
     pub fn set_history_time(&self, now: Option<Timestamp>) {
-        self.hash().tuned.set_history_time(now);
+        self.shared().tuned.set_history_time(now);
     }
 
     /// The time that was set last.
     pub fn history_time(&self) -> Option<Timestamp> {
-        self.hash().tuned.history_time()
+        self.shared().tuned.history_time()
     }
 
     /// Hands out the history of all keys in independent pieces. No command may run: `take` is called under slot locks.
@@ -39,7 +39,7 @@ impl Engine {
                         &mut piece,
                         db,
                         entry.key(),
-                        self.hash().history(db, entry, Some(now)),
+                        self.shared().history(db, entry, Some(now)),
                     );
                     if piece.len() >= PIECE_LEN {
                         take(&piece)?;
@@ -56,7 +56,7 @@ impl Engine {
         let apply = |db, key: &[u8], used| {
             let place = Place { db, slot: Slot::of_key(key) };
             if let Some(slot) = self.existing_slot(place) {
-                let hashed = Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() };
+                let hashed = self.shared().hashed(key);
                 slot.force_lock().set_used(hashed, place, now, used);
             }
         };

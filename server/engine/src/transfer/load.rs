@@ -60,7 +60,7 @@ impl Engine {
         self.preserve_all();
         reader.skip_unsupported(wanted.known_only);
         let mut loaded = Loaded::default();
-        let limits = self.hash().tuned.limits();
+        let limits = self.shared().tuned.limits();
         let pace = paced(|| self.pause_loading());
         while let Some(key) = reader.next_decoded(&limits, Purpose::Load, &pace)? {
             let module_bytes =
@@ -68,7 +68,7 @@ impl Engine {
             pace(key.key.len() + module_bytes);
             self.load_key(cx, key, wanted, &mut loaded)?;
         }
-        self.hash().tuned.modules.set_source_dialect(JsonDialect::of_snapshot(|name| reader.aux(name)));
+        self.shared().tuned.modules.set_source_dialect(JsonDialect::of_snapshot(|name| reader.aux(name)));
         let stream_db = reader.aux(STREAM_DB).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         loaded.stream_db = stream_db.filter(|&db| db < self.usable_databases());
         loaded.passed_over += reader.skipped();
@@ -85,7 +85,7 @@ impl Engine {
         let mut reader = RdbReader::new(input)?;
         self.decode_definitions(reader.aux(INDEXES_FIELD).unwrap_or_default())?;
         reader.skip_unsupported(wanted.known_only);
-        let limits = self.hash().tuned.limits();
+        let limits = self.shared().tuned.limits();
         while let Some(key) = reader.next_decoded(&limits, Purpose::Verify, &|_| true)? {
             self.check_key(key.db, key.value, wanted)?;
         }

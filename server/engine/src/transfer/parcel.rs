@@ -15,7 +15,7 @@ use crate::execute::transaction::Places;
 use crate::execute::watch::Watching;
 use crate::format::rdb::Version;
 use crate::store::context::Context;
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 
 /// A copy of a key. To be ended with [`Engine::deliver`] or [`Engine::keep`].
 #[derive(Debug)]
@@ -67,8 +67,8 @@ impl Engine {
             self.unwatch(watching);
             return Ok(None);
         };
-        let hashed = Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() };
-        let option = |entry: &_| self.hash().history(db, entry, self.history_time()).restore_option();
+        let hashed = self.shared().hashed(key);
+        let option = |entry: &_| self.shared().history(db, entry, self.history_time()).restore_option();
         let restore_option = self.slot(Place { db, slot }).force_lock().get(hashed).and_then(option);
         Ok(Some(Parcel { db, slot, key: key.to_vec(), payload, deadline, restore_option, watching }))
     }

@@ -14,7 +14,7 @@ use crate::format::rdb::Value;
 use crate::format::rdb::file::{self, Key, LoadError};
 use crate::store::context::Context;
 use crate::store::entry::Entry;
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 use crate::transfer::load::Loaded;
 use crate::transfer::pace::paced;
 
@@ -58,7 +58,7 @@ impl Engine {
     ) -> io::Result<Result<Loaded, BadPiece>> {
         let locked = Locked::default();
         let pace = self.pace_unlocked(&locked);
-        let limits = self.hash().tuned.limits();
+        let limits = self.shared().tuned.limits();
         let mut failure = None;
         let loaded = match input {
             PieceInput::Held(piece) => {
@@ -94,7 +94,7 @@ impl Engine {
         }
         let mut loaded = Loaded::default();
         let pace = self.pace_unlocked(locked);
-        let (limits, shift) = (self.hash().tuned.limits(), -cx.wall_offset);
+        let (limits, shift) = (self.shared().tuned.limits(), -cx.wall_offset);
         for key in keys {
             let (key, mut value, expiry, used) = key.ok_or(BadPiece::Malformed)?;
             let expiry = expiry.map(|time| shift.apply(time));
@@ -108,7 +108,7 @@ impl Engine {
             let place = Place { db, slot: Slot::of_key(&key) };
             let held = locked.take().filter(|(held, _)| *held == place);
             let mut slot = held.map_or_else(|| self.slot(place).force_lock(), |(_, slot)| slot);
-            let hashed = Hashed { bytes: &key, hash: self.hash().of(&key), hasher: self.hash() };
+            let hashed = self.shared().hashed(&key);
             if slot.get(hashed).is_some() {
                 return Err(BadPiece::Twice);
             }

@@ -27,7 +27,7 @@ impl Engine {
             removed.extend(flush_locked(cx, self, place, guard));
         }
         let keys = removed.iter().map(Removed::keys).sum();
-        self.hash().reclaim.tables(removed.into_iter().map(|removed| removed.table).collect());
+        self.shared().reclaim.tables(removed.into_iter().map(|removed| removed.table).collect());
         keys
     }
 
@@ -37,10 +37,10 @@ impl Engine {
         let (slots, ()) = self.force_lock_everywhere(slot, || ());
         let _step = work::Step::begin("clearing a slot");
         let clear = |(place, mut guard): (Place, Guard<'_>)| {
-            guard.touch_live(self.hash(), cx.now);
-            self.preserve_table(place, guard.clear(self.hash(), place))
+            guard.touch_live(self.shared(), cx.now);
+            self.preserve_table(place, guard.clear(self.shared(), place))
         };
-        self.hash().reclaim.tables(slots.into_iter().map(clear).collect());
+        self.shared().reclaim.tables(slots.into_iter().map(clear).collect());
         self.tell_observer(|observer| observer.slot_changed(slot));
         self.serve_anew(cx, slot);
     }

@@ -28,7 +28,7 @@ use nuthatch_proto::slot::Slot;
 use crate::engine::Engine;
 use crate::format::record::{self, Change, Group, Malformed, Record};
 use crate::store::effect::Effect;
-use crate::store::shared::HashFunction;
+use crate::store::key_hash::KeyHash;
 use crate::store::table::Table;
 use crate::value::ScanOrder;
 use large::{Large, Sent, Verdict};
@@ -40,7 +40,7 @@ const PIECE: usize = 64 * 1024;
 /// The copying of slots that are about to move. See the module.
 #[derive(Debug)]
 pub struct Walk {
-    hash: HashFunction,
+    hash: KeyHash,
     order: ScanOrder,
     databases: usize,
     piece: usize,
@@ -111,8 +111,8 @@ impl Engine {
         slots.sort_unstable();
         slots.dedup();
         Walk {
-            hash: self.hash().function(),
-            order: ScanOrder::new(self.hash().tuned.limits().hash_seed),
+            hash: self.hash().clone(),
+            order: ScanOrder::new(self.shared().tuned.limits().hash_seed),
             databases: self.databases(),
             piece: PIECE,
             slots: slots.into(),

@@ -27,7 +27,7 @@ impl Engine {
     /// Turns accounting on or off. Existing databases follow through [`Self::count_memory`].
     pub fn set_accounting(&self, is_on: bool) {
         let mut uncounted = self.uncounted.lock();
-        if self.hash().counts_databases.swap(is_on, Relaxed) != is_on {
+        if self.shared().counts_databases.swap(is_on, Relaxed) != is_on {
             self.databases.defaults.set_counts_memory(is_on);
             *uncounted = Some((0, 0));
         }
@@ -37,7 +37,7 @@ impl Engine {
     pub fn count_memory(&self, mut budget: usize) -> bool {
         let mut uncounted = self.uncounted.lock();
         let Some((first_db, first_slot)) = uncounted.take() else { return false };
-        let is_on = self.hash().counts_databases.load(Relaxed);
+        let is_on = self.shared().counts_databases.load(Relaxed);
         for (db, _) in self.databases.used_from(first_db) {
             for (place, slot) in self.existing_in(db, if db == first_db { first_slot } else { 0 }) {
                 if budget == 0 {
@@ -45,7 +45,7 @@ impl Engine {
                     return true;
                 }
                 let mut data = slot.force_lock();
-                data.set_counted(self.hash(), place, is_on);
+                data.set_counted(self.shared(), place, is_on);
                 budget = budget.saturating_sub(data.len());
             }
         }
@@ -54,7 +54,7 @@ impl Engine {
 
     /// A database's counters. Takes no lock.
     pub fn database_usage(&self, db: usize) -> DatabaseUsage {
-        self.hash().existing_account(db).map_or_else(DatabaseUsage::default, |account| DatabaseUsage {
+        self.shared().existing_account(db).map_or_else(DatabaseUsage::default, |account| DatabaseUsage {
             bytes: account.bytes() + self.index_memory(db),
             hits: account.events(Event::Hit),
             misses: account.events(Event::Miss),
@@ -65,7 +65,7 @@ impl Engine {
     /// [`DatabaseUsage::bytes`] to within 8 KiB per other thread, and cheap enough for every write.
     #[inline]
     pub fn estimate_memory(&self, db: usize) -> u64 {
-        self.hash().existing_account(db).map_or(0, |account| account.estimate() + self.index_memory(db))
+        self.shared().existing_account(db).map_or(0, |account| account.estimate() + self.index_memory(db))
     }
 
     /// Whether [`DatabaseUsage::bytes`] is above a bound.
@@ -74,13 +74,13 @@ impl Engine {
         let exceeds = |account: &Account| {
             bound.checked_sub(self.index_memory(db)).is_none_or(|rest| account.exceeds(rest))
         };
-        self.hash().existing_account(db).is_some_and(exceeds)
+        self.shared().existing_account(db).is_some_and(exceeds)
     }
 
     /// The memory of a database's search indexes.
     #[inline]
     pub fn index_memory(&self, db: usize) -> u64 {
-        self.hash().index_bytes(db).load(Relaxed) as u64
+        self.shared().index_bytes(db).load(Relaxed) as u64
     }
 
     /// What [`DatabaseUsage::bytes`] should be, from a pass over all keys.
@@ -93,7 +93,7 @@ impl Engine {
     /// Sets the hits, misses and evictions of all databases to zero.
     pub fn reset_database_usage(&self) {
         (0..self.databases())
-            .filter_map(|db| self.hash().existing_account(db))
+            .filter_map(|db| self.shared().existing_account(db))
             .for_each(Account::reset_events);
     }
 

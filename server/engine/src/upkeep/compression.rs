@@ -107,7 +107,7 @@ impl Pressure {
 impl Engine {
     /// Turning compression off leaves compressed values as they are.
     pub fn set_compression(&self, is_on: bool) {
-        let compression = &self.hash().compression;
+        let compression = &self.shared().compression;
         let is_on = is_on || crate::store::codec::is_forced();
         if compression.is_on() == is_on {
             return;
@@ -123,7 +123,7 @@ impl Engine {
     /// Whether `value-compression` is on.
     #[inline]
     pub fn compresses(&self) -> bool {
-        self.hash().compression.is_on()
+        self.shared().compression.is_on()
     }
 
     /// Whether the [`Compressor`] may still free memory, in one database or in any, or has yet to see the shortage. Once a write
@@ -134,7 +134,7 @@ impl Engine {
             return false;
         }
         let mut can_compress = false;
-        for signals in self.hash().compression.signals(db) {
+        for signals in self.shared().compression.signals(db) {
             can_compress |= match (signals.phase(), demand) {
                 (Phase::Working, _) | (Phase::Recompressing, Demand::Load) => true,
                 (Phase::Recompressing, Demand::Write) => {
@@ -150,7 +150,7 @@ impl Engine {
     /// What compression has done.
     pub fn compression_stats(&self) -> CompressionStats {
         let mut stats = CompressionStats::default();
-        for (_, database) in self.hash().compression.databases() {
+        for (_, database) in self.shared().compression.databases() {
             stats.values += database.totals.values.load(Relaxed);
             stats.plain_bytes += database.totals.plain_bytes.load(Relaxed);
             stats.stored_bytes += database.totals.stored_bytes.load(Relaxed);
@@ -203,7 +203,7 @@ impl Compressor {
             codec::clear_cache();
             self.cache_expiry = now.0 + SWEEP_PAUSE;
         }
-        let databases = || engine.hash().compression.databases();
+        let databases = || engine.shared().compression.databases();
         let count =
             databases().filter(|(_, database)| database.totals.values.load(Relaxed) > 0).count().max(1)
                 as u64;
@@ -235,7 +235,7 @@ fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, databases: u64)
         false => (limit.saturating_sub(used) / databases, limit.saturating_sub(used) / 2),
     };
     // A replica must apply edits as fast as its primary, which has evicted for them.
-    let part = if displaces || engine.hash().is_passive() { EDITED_SHARE } else { UNCOMPRESSED_SHARE };
+    let part = if displaces || engine.shared().is_passive() { EDITED_SHARE } else { UNCOMPRESSED_SHARE };
     signals.allowance.store(limit / part / databases, Relaxed);
     let within_share = share.saturating_sub(signals.uncompressed.load(Relaxed)).min(step / databases);
     // An edit that lengthens a value doubles its buffer.
@@ -245,14 +245,14 @@ fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, databases: u64)
 
 impl Schedule {
     fn step(&mut self, engine: &Engine, db: usize, now: u64, pressure: Pressure, hot_max: u64) -> bool {
-        let database = engine.hash().compression.database(db);
+        let database = engine.shared().compression.database(db);
         let signals = &database.signals;
         let epoch = signals.epoch.load(Relaxed);
         if epoch != self.epoch {
             *self = Self { epoch, ..Self::default() };
         }
         let phase = signals.phase();
-        let next = self.next_phase(phase, signals, pressure, engine.hash().is_passive());
+        let next = self.next_phase(phase, signals, pressure, engine.shared().is_passive());
         signals.change_phase(phase, next);
         if now >= self.recompressed_at + STALE_PAUSE {
             self.dense = None;
@@ -303,7 +303,7 @@ impl Schedule {
         self.futile_steps = if has_saved || !has_more { 0 } else { self.futile_steps.saturating_add(1) };
         if !has_more {
             self.next_sweep = now + SWEEP_PAUSE + sweep.keys / KEYS_PER_PAUSE;
-            sweep.finish(&engine.hash().compression.database(db).signals);
+            sweep.finish(&engine.shared().compression.database(db).signals);
             self.sweep = None;
         }
     }
@@ -322,7 +322,7 @@ impl Schedule {
     }
 
     fn train(&mut self, engine: &Engine, db: usize, now: u64) {
-        let database = engine.hash().compression.database(db);
+        let database = engine.shared().compression.database(db);
         let signals = &database.signals;
         let size = self.size;
         *self = Self { epoch: self.epoch, trained_at: now, next_sweep: self.next_sweep, ..Self::default() };

@@ -109,7 +109,7 @@ impl Engine {
             slots
                 .slot(place)
                 .into_iter()
-                .for_each(|slot| slot.meter(self.hash(), place).count(Event::Eviction));
+                .for_each(|slot| slot.meter(self.shared(), place).count(Event::Eviction));
             slots.notify(cx, Classes::EVICTED, "evicted", key);
         }
         self.end_unit(cx);
@@ -125,28 +125,28 @@ impl Engine {
     /// memory may come back only by [`Engine::reclaim`], if it is much.
     /// [`Stats::evicted_keys`](crate::Stats) counts what was evicted.
     pub fn evict(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) -> Evicted {
-        if self.hash().is_passive() {
+        if self.shared().is_passive() {
             return Evicted::Nothing;
         }
         let mut chances = CHANCES_MAX;
         loop {
             let Some((candidate, key)) = self.stalest(cx, eviction, chart) else {
-                self.hash().compression.note_eviction(chart.db, false);
+                self.shared().compression.note_eviction(chart.db, false);
                 return if chart.is_waiting() { Evicted::Later } else { Evicted::Nothing };
             };
-            let queues = self.hash().queues(candidate.place.db);
+            let queues = self.shared().queues(candidate.place.db);
             let verdict = eviction
                 .first
                 .confirm(queues, &candidate, chances > 0, cx.rng, || chart.advance_clock(queues));
             if let Verdict::Keep(stamp) = verdict {
                 if let Some(mut slot) = chart.lock(self, candidate.place) {
-                    slot.set_stamp(self.hash(), &key, stamp);
+                    slot.set_stamp(self.shared(), &key, stamp);
                 }
                 chances -= 1;
                 continue;
             }
             self.evict_key(cx, chart, candidate.place, &key);
-            self.hash().compression.note_eviction(Some(candidate.place.db), true);
+            self.shared().compression.note_eviction(Some(candidate.place.db), true);
             return Evicted::Key;
         }
     }

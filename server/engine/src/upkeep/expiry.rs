@@ -21,7 +21,7 @@ use crate::base::work;
 use crate::engine::Engine;
 use crate::store::context::Context;
 use crate::store::mark::{Cause, Conflict, OnBusy};
-use crate::store::slot::{Gate, Hashed, Place};
+use crate::store::slot::{Gate, Place};
 use crate::store::wheels::Budget;
 use crate::store::wheels::wheel::{Hint, PLACE_BITS};
 
@@ -70,7 +70,7 @@ impl Engine {
 
     /// Follows up to `hints` due hints, in a time that does not depend on the number of keys.
     pub fn expire_step(&self, cx: &mut Context<'_>, hints: usize) -> Expired {
-        if self.hash().is_passive() {
+        if self.shared().is_passive() {
             return Expired::default();
         }
         let _step = work::Step::with_budget("expiry", hints.saturating_mul(KEYS_PER_HINT));
@@ -94,7 +94,7 @@ impl Engine {
 
     /// Whether [`Self::expire_due`] may find work by that time, if nothing is written meanwhile.
     pub fn may_expire_by(&self, time: Timestamp) -> bool {
-        !self.hash().is_passive()
+        !self.shared().is_passive()
             && self.databases.used_from(0).any(|(_, database)| database.wheels.may_be_due_by(time))
     }
 
@@ -111,7 +111,7 @@ impl Engine {
         let _no_swap = self.swapping.read();
         self.databases.used_from(0).any(|(db, database)| {
             let existing = |slot| Some((slot, self.existing_slot(Place { db, slot })?));
-            database.wheels.rebuild(now, self.hash(), &|first| self.occupied(db, first).find_map(existing))
+            database.wheels.rebuild(now, self.shared(), &|first| self.occupied(db, first).find_map(existing))
         })
     }
 
@@ -129,7 +129,7 @@ impl Engine {
                 self.preserve_expired(place, &data, cx.now, entry.key())
             });
         }
-        for (hash, call) in data.expire_near(cx, self.hash(), place, hint.place, PLACE_BITS) {
+        for (hash, call) in data.expire_near(cx, self.shared(), place, hint.place, PLACE_BITS) {
             self.push_hint(cx, place, hash, call);
         }
         None
@@ -143,8 +143,7 @@ impl Engine {
             return Some(Timestamp(cx.now.0.saturating_add(RETRY_RESERVED_AFTER)));
         };
         self.preserve_expired(place, &slot, cx.now, key);
-        let entry =
-            slot.unused(cx, Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place)?;
+        let entry = slot.unused(cx, self.shared().hashed(key), place)?;
         let field = entry.object_mut().and_then(|object| object.expiring()?.next_deadline());
         entry.deadline().into_iter().chain(field).min()
     }

@@ -109,12 +109,15 @@ pub struct Simulation {
 impl Simulation {
     /// Starts the trace. The simulation takes at most `bytes` bytes. Without `eviction` it only finds the causes of misses.
     pub fn start(engine: &Engine, bytes: usize, eviction: Option<Eviction>, memory: Memory) -> Self {
-        let hash = engine.hash();
+        let shared = engine.shared();
         let queue_bytes = QUEUE_BYTES_MAX.min(bytes / 24);
         let log_bytes = LOG_BYTES_MAX.min(bytes / 11);
         let record_bytes = bytes.saturating_sub(FIXED_BYTES + 2 * queue_bytes + 2 * log_bytes);
-        let rules =
-            eviction.map(|eviction| Rules { eviction, uses: hash.uses(0), counting: hash.tuned.counting() });
+        let rules = eviction.map(|eviction| Rules {
+            eviction,
+            uses: shared.uses(0),
+            counting: shared.tuned.counting(),
+        });
         let simulation = Self {
             phase: Phase::Seeding(Cursor::ALL),
             stride: STRIDE_MIN,
@@ -130,28 +133,28 @@ impl Simulation {
             misses: NameLog::new(log_bytes),
             spare_queue: Queue::with_bytes(queue_bytes),
             lost_changes: 0,
-            rng: Rng::new(hash.of(b"")),
+            rng: Rng::new(shared.hash.of(b"")),
         };
-        hash.trace.swap(&mut Queue::with_bytes(queue_bytes));
+        shared.trace.swap(&mut Queue::with_bytes(queue_bytes));
         simulation.set_bounds(engine);
         simulation
     }
 
     /// Ends the trace.
     pub fn stop(self, engine: &Engine) {
-        engine.hash().trace.set_bounds(0, 0);
-        engine.hash().trace.swap(&mut Queue::default());
+        engine.shared().trace.set_bounds(0, 0);
+        engine.shared().trace.swap(&mut Queue::default());
     }
 
     /// Whether events wait for [`Self::replay`].
     #[inline]
     pub fn is_due(engine: &Engine) -> bool {
-        engine.hash().trace.is_due()
+        engine.shared().trace.is_due()
     }
 
     /// Changes when keys come or go in a way that the trace does not report. The simulation must then restart.
     pub fn bulk_changes(engine: &Engine) -> u64 {
-        engine.hash().trace.bulk_changes()
+        engine.shared().trace.bulk_changes()
     }
 
     /// Whether the keys that were stored at the start are still being read.
@@ -164,7 +167,7 @@ impl Simulation {
     }
 
     fn set_bounds(&self, engine: &Engine) {
-        engine.hash().trace.set_bounds(self.key_bound(), self.reads.bound());
+        engine.shared().trace.set_bounds(self.key_bound(), self.reads.bound());
     }
 
     /// Adds the stored keys of some slots. Returns whether any slot is left.
@@ -225,7 +228,7 @@ impl Simulation {
     /// Simulates the events in the queue. `used` is as in [`Memory`].
     pub fn replay(&mut self, engine: &Engine, used: u64) {
         let mut queue = std::mem::take(&mut self.spare_queue);
-        engine.hash().trace.swap(&mut queue);
+        engine.shared().trace.swap(&mut queue);
         let bounds = (self.stride, self.reads.bound());
         let mut names = queue.names.as_slice();
         let mut writes = 0;

@@ -75,9 +75,9 @@ impl LockedSlots<'_> {
     ) -> Result<Option<R>, CommandError> {
         let (hashed, limits) = (self.hashed(key), self.limits());
         let (place, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, place);
+        let meter = slot.meter(hashed.shared, place);
         let Some(entry) = slot.live(cx, hashed, place) else { return Ok(None) };
-        let emitter = Emitter { cx, place, key, limits: &limits, held: None, hasher: hashed.hasher };
+        let emitter = Emitter { cx, place, key, limits: &limits, held: None, shared: hashed.shared };
         let result = meter.change(entry, |entry| Some(change(T::of_mut(entry.module_mut()?)?, &emitter)));
         hashed.trace(cx.now, place.db, Action::Write, Some(entry));
         result.map(Some).ok_or(CommandError::WrongType)

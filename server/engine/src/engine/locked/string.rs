@@ -117,14 +117,14 @@ impl LockedSlots<'_> {
     ) -> Result<Option<&Entry>, CommandError> {
         let hashed = self.hashed(key);
         let (at, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, at);
+        let meter = slot.meter(hashed.shared, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
             tell_miss(cx, meter, hashed);
             return Ok(None);
         };
         count_hit(cx, meter, hashed, Action::Hit);
         if entry.encoding().is_some() && !cx.no_touch {
-            meter.change(entry, |entry| hashed.hasher.compression.read(at.db, cx.now, entry));
+            meter.change(entry, |entry| hashed.shared.compression.read(at.db, cx.now, entry));
         }
         if entry.kind() == Some(Kind::String) { Ok(Some(entry)) } else { Err(CommandError::WrongType) }
     }
@@ -148,11 +148,11 @@ impl LockedSlots<'_> {
     ) -> Result<Option<StringMut<'s>>, CommandError> {
         let hashed = self.hashed(key);
         let (place, slot) = self.at(self.db, key);
-        let meter = slot.meter(hashed.hasher, place);
+        let meter = slot.meter(hashed.shared, place);
         match slot.live(cx, hashed, place) {
             None => Ok(None),
             Some(entry) if entry.kind() == Some(Kind::String) => {
-                let compression = &hashed.hasher.compression;
+                let compression = &hashed.shared.compression;
                 if entry.encoding().is_some() {
                     meter.change(entry, |entry| compression.read(place.db, cx.now, entry));
                 }

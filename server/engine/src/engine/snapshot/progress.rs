@@ -18,8 +18,8 @@ use crate::format::rdb::parts::Output;
 use crate::format::rdb::sliced::{Change, Sliced};
 use crate::format::rdb::{Version, file};
 use crate::store::entry::{Entry, ValueRef};
-use crate::store::shared::{KeyHash, is_adoptable};
-use crate::store::slot::{Hashed, SlotData};
+use crate::store::shared::{Shared, is_adoptable};
+use crate::store::slot::SlotData;
 use crate::store::table::Table;
 use crate::value::ScanOrder;
 
@@ -82,7 +82,7 @@ enum AtLarge {
 pub(super) struct Source<'a> {
     pub(super) db: usize,
     pub(super) slot: &'a SlotData,
-    pub(super) hash: &'a KeyHash,
+    pub(super) shared: &'a Shared,
     pub(super) order: &'a ScanOrder,
     pub(super) shift: TimeShift,
     /// About how many bytes are encoded at a time.
@@ -100,7 +100,7 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(super) fn entry(&self, key: &[u8]) -> Option<&'a Entry> {
-        self.slot.get(Hashed { bytes: key, hash: self.hash.of(key), hasher: self.hash })
+        self.slot.get(self.shared.hashed(key))
     }
 
     /// Lets `work` hand out parts of the large key with that ID.
@@ -164,7 +164,9 @@ impl Progress {
     }
 
     fn is_unsaved(&self, source: &Source<'_>, key: &[u8]) -> bool {
-        !self.is_scanned && Table::point(source.hash.of(key)) >= self.cursor && !self.early.contains(key)
+        !self.is_scanned
+            && Table::point(source.shared.hash.of(key)) >= self.cursor
+            && !self.early.contains(key)
     }
 
     pub(super) fn memory_to_prepare(&self, source: &Source<'_>, key: &[u8]) -> usize {
@@ -215,7 +217,7 @@ impl Progress {
         if self.large.contains_key(entry.key()) {
             return Some(entry);
         }
-        source.hash.reclaim.entry(entry);
+        source.shared.reclaim.entry(entry);
         None
     }
 
@@ -243,7 +245,7 @@ impl Progress {
     ) -> bool {
         let begin = self.cursor;
         let full = keys.len() + bytes;
-        let point = |entry: &Entry| Table::point(source.hash.of(entry.key()));
+        let point = |entry: &Entry| Table::point(source.shared.hash.of(entry.key()));
         for _ in 0..BUCKETS {
             if self.is_scanned || keys.len() >= full {
                 break;
@@ -286,7 +288,7 @@ impl Progress {
 
     fn save(&mut self, source: &Source<'_>, entry: &Entry, keys: &mut Vec<u8>) {
         work::visit(1);
-        let used = source.hash.history(source.db, entry, source.history_time);
+        let used = source.shared.history(source.db, entry, source.history_time);
         if entry.plain_bytes() <= source.slice {
             return file::entry(keys, entry, used, source.version, source.shift);
         }

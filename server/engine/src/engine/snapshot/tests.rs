@@ -48,7 +48,7 @@ impl Pieces {
     fn finish(&self, engine: &Engine) -> Vec<(SlotDigest, usize)> {
         TAGS.iter().for_each(|tag| engine.copy_slot(Slot::of_key(tag.as_bytes())));
         engine.snapshot.lock().take();
-        engine.hash().adopter.lock().take();
+        engine.shared().adopter.lock().take();
         engine.note_followers();
         let mut loaded = Node::new(9);
         for (index, (db, keys)) in self.0.lock().iter().enumerate() {

@@ -8,7 +8,7 @@ use super::wheel::{GROUP_BITS, Wheel};
 use super::{Hints, hint};
 use crate::store::entry::{Entry, ValueRef};
 use crate::store::mark::{OnBusy, Respect};
-use crate::store::shared::KeyHash;
+use crate::store::shared::Shared;
 use crate::store::slot::SlotRef;
 use crate::value::Hash;
 
@@ -48,7 +48,7 @@ impl Rebuild {
     pub(super) fn step(
         &mut self,
         now: Timestamp,
-        hasher: &KeyHash,
+        shared: &Shared,
         hints: &Mutex<Hints>,
         slots: NextSlot<'_, '_>,
     ) -> bool {
@@ -77,12 +77,12 @@ impl Rebuild {
                     if data.timed() == 0 {
                         *cursor = 0;
                     } else {
-                        let entries = data.next_entries(hasher, cursor);
+                        let entries = data.next_entries(&shared.hash, cursor);
                         keys += entries.len().max(KEYS_PER_STEP / 32);
                         let mut hints = hints.lock();
                         for entry in entries {
                             for time in expiry_times(entry) {
-                                hints.push(now, hint(*slot as u8, hasher.of(entry.key())), time);
+                                hints.push(now, hint(*slot as u8, shared.hash.of(entry.key())), time);
                             }
                         }
                     }
@@ -92,7 +92,7 @@ impl Rebuild {
             Self::Filling { .. } => {
                 let old = hints.lock().old.take();
                 if let Some(wheel) = old {
-                    hasher.reclaim.wheel(wheel);
+                    shared.reclaim.wheel(wheel);
                 }
                 *self = Self::Idle { compared: now };
             }

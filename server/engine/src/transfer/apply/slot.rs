@@ -78,7 +78,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         apply: impl FnOnce(&mut Self) -> Applied,
     ) -> Applied {
         if let Some(snapshot) = &self.snapshot {
-            snapshot.preserve_record(self.engine.hash(), self.place, &self.slot, change);
+            snapshot.preserve_record(self.engine.shared(), self.place, &self.slot, change);
         }
         let is_heard = !self.cx.classes.is_empty() && !self.is_shut();
         let before = is_heard.then(|| self.state(change));
@@ -104,14 +104,14 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
 
     /// Until when collections stay compact.
     pub(super) fn limits(&self) -> Limits {
-        self.engine.hash().tuned.limits()
+        self.engine.shared().tuned.limits()
     }
 
     fn hashed<'k>(&self, key: &'k [u8]) -> Hashed<'k>
     where
         'e: 'k,
     {
-        Hashed { bytes: key, hash: self.engine.hash().of(key), hasher: self.engine.hash() }
+        self.engine.shared().hashed(key)
     }
 
     fn call_at(&self, key: Hashed<'_>, deadline: Option<Timestamp>) {
@@ -157,17 +157,17 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
 
     /// A short record can make a long string, but none that is longer than any is, here or by default.
     fn longest_string(&self) -> usize {
-        self.engine.hash().tuned.string_max().max(Tuning::default().string_max)
+        self.engine.shared().tuned.string_max().max(Tuning::default().string_max)
     }
 
     fn edit_string(&mut self, key: &[u8], change: impl FnOnce(&mut Entry) -> Applied) -> Applied {
         let hashed = self.hashed(key);
-        let meter = self.slot.meter(hashed.hasher, self.place);
+        let meter = self.slot.meter(hashed.shared, self.place);
         let entry = self.slot.stored(self.cx, hashed, self.place).ok_or(Divergence::NoKey)?;
         if entry.kind() != Some(Kind::String) {
             return Err(Divergence::OtherType);
         }
-        let compression = &hashed.hasher.compression;
+        let compression = &hashed.shared.compression;
         meter.change(entry, |entry| compression.change(self.place.db, self.cx.now, entry, change))
     }
 
@@ -188,7 +188,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn change_module(&mut self, key: &[u8], kind: u8, change: &[u8]) -> Applied {
         let kind = ModuleKind::numbered(kind).ok_or(Divergence::BadValue)?;
         let hashed = self.hashed(key);
-        let meter = self.slot.meter(hashed.hasher, self.place);
+        let meter = self.slot.meter(hashed.shared, self.place);
         if let Some(entry) = self.slot.stored(self.cx, hashed, self.place) {
             meter.change(entry, |entry| {
                 let module = entry.module_mut().filter(|module| module.kind() == kind);
@@ -214,7 +214,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     fn replace(&mut self, key: &[u8], entry: Option<Entry>) {
         let hashed = self.hashed(key);
         if let Some(old) = self.slot.remove(hashed, self.place) {
-            hashed.hasher.reclaim.entry(old);
+            hashed.shared.reclaim.entry(old);
         }
         if let Some(mut entry) = entry {
             let hash = entry.object_mut().and_then(Object::expiring_mut);
@@ -228,7 +228,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn remove(&mut self, key: &[u8]) -> Applied {
         let hashed = self.hashed(key);
         let entry = self.slot.remove(hashed, self.place).ok_or(Divergence::NoKey)?;
-        hashed.hasher.discard(self.place, entry);
+        hashed.shared.discard(self.place, entry);
         self.touch(key);
         Ok(())
     }
@@ -255,9 +255,11 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         if self.slot.len() == 0 {
             return Err(Divergence::NoKeys);
         }
-        let hash = self.engine.hash();
-        self.slot.touch_live(hash, self.cx.now);
-        hash.reclaim.table_later(self.engine.preserve_table(self.place, self.slot.clear(hash, self.place)));
+        let shared = self.engine.shared();
+        self.slot.touch_live(shared, self.cx.now);
+        shared
+            .reclaim
+            .table_later(self.engine.preserve_table(self.place, self.slot.clear(shared, self.place)));
         Ok(())
     }
 
@@ -268,8 +270,8 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         absent: Absent,
         change: impl FnOnce(&mut C, &Limits) -> Applied,
     ) -> Applied {
-        let (hashed, limits) = (self.hashed(key), self.engine.hash().tuned.limits());
-        let meter = self.slot.meter(hashed.hasher, self.place);
+        let (hashed, limits) = (self.hashed(key), self.engine.shared().tuned.limits());
+        let meter = self.slot.meter(hashed.shared, self.place);
         let Some(entry) = self.slot.stored(self.cx, hashed, self.place) else {
             if absent == Absent::Wrong {
                 return Err(Divergence::NoKey);
@@ -290,7 +292,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
             self.slot
                 .remove(hashed, self.place)
                 .into_iter()
-                .for_each(|entry| hashed.hasher.reclaim.entry(entry));
+                .for_each(|entry| hashed.shared.reclaim.entry(entry));
         } else if had_deadlines || object.expiring().is_some() {
             let call = object.expiring_mut().and_then(|hash: &mut Hash| hash.call(self.cx.now));
             self.slot.note_field_deadlines(hashed);
@@ -344,13 +346,13 @@ pub(super) fn swap_locked(
         return Err(Divergence::NoKeys);
     }
     // A watched key changes if it is there before or after.
-    left.touch_live(engine.hash(), cx.now);
-    right.touch_live(engine.hash(), cx.now);
+    left.touch_live(engine.shared(), cx.now);
+    right.touch_live(engine.shared(), cx.now);
     engine.swap_slots((here, left), (there, right));
     for (place, slot) in [(here, left), (there, right)] {
-        slot.touch_live(engine.hash(), cx.now);
+        slot.touch_live(engine.shared(), cx.now);
         engine.push_hints(place, slot);
-        engine.hash().compression.reset(place.db);
+        engine.shared().compression.reset(place.db);
     }
     engine.tell_observer(|observer| observer.slot_changed(here.slot));
     Ok(())

@@ -13,7 +13,7 @@ use crate::format::{rdb, record};
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::mark::Respect;
-use crate::store::slot::{Hashed, Place};
+use crate::store::slot::Place;
 use crate::store::stamp::Used;
 use crate::store::table::Table;
 use crate::value::module::Module;
@@ -87,7 +87,7 @@ impl Engine {
                         return;
                     }
                     walk.current.known.get_or_insert_with(|| Box::from(key));
-                    let used = self.hash().history(place.db, entry, self.history_time());
+                    let used = self.shared().history(place.db, entry, self.history_time());
                     if is_large(entry, walk.piece) || !whole(out, *place, entry, used) {
                         walk.current.large.push(Large::new(place.db, key.into()));
                     } else {
@@ -112,9 +112,8 @@ impl Engine {
         out: &mut Vec<u8>,
     ) -> Option<Sent> {
         let key = &*large.key;
-        let entry =
-            slot.whole(Hashed { bytes: key, hash: self.hash().of(key), hasher: self.hash() }, place)?;
-        let used = self.hash().history(place.db, entry, self.history_time());
+        let entry = slot.whole(self.shared().hashed(key), place)?;
+        let used = self.shared().history(place.db, entry, self.history_time());
         // Each piece of a compressed value would decompress all of it, and the receiver would keep it plain.
         let is_one_piece = entry.encoding().is_some() || !is_large(entry, walk.piece);
         if large.sent == Sent::Nothing && is_one_piece && whole(out, place, entry, used) {

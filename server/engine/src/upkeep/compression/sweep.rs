@@ -57,8 +57,8 @@ impl Sweep {
     pub(super) fn step(&mut self, engine: &Engine, hot_max: u64, dense: Option<&Encoder>) -> bool {
         // A look at a bucket counts as up to eight entries, even if it is empty.
         let _step = work::Step::with_budget("compression", STEP / LOOK * 8);
-        let hash = engine.hash();
-        let database = hash.compression.database(self.db);
+        let shared = engine.shared();
+        let database = shared.compression.database(self.db);
         let current = Arc::clone(&database.encoder.read());
         let retries = self.goal == Goal::Convert;
         let is_due = |entry: &Entry| {
@@ -75,13 +75,13 @@ impl Sweep {
                 self.keys += 1;
                 effort += LOOK;
                 if is_due(entry) {
-                    due.extend(data.locate(hash.of(entry.key()), entry.key()));
+                    due.extend(data.locate(shared.hash.of(entry.key()), entry.key()));
                 }
             });
             self.cursor.advance(next);
             effort += LOOK;
             for position in due {
-                data.change_encoding(hash, place, position, |entry| {
+                data.change_encoding(shared, place, position, |entry| {
                     let len = entry.compressible().len();
                     if self.keeps(entry, hot_max) {
                         return;

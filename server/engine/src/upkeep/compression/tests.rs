@@ -185,7 +185,7 @@ fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
     cache.run_out();
     cache.settle(FULL);
     assert_eq!(cache.read_often(), 3000, "the policy may have nothing to evict");
-    cache.bench.engine.hash().compression.note_eviction(None, true);
+    cache.bench.engine.shared().compression.note_eviction(None, true);
     cache.settle(FULL);
     assert_eq!(cache.read_often(), 3000, "a cache that is only read evicts nothing");
     cache.bench.check(&format!("SET 8 {}", record(1, 8)), "+OK");

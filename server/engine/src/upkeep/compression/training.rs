@@ -63,7 +63,7 @@ struct Sample {
 
 /// With `is_stale`, the current dictionary is replaced even by a worse one.
 pub(super) fn train(engine: &Engine, db: usize, is_stale: bool, rng: &mut Rng) -> Outcome {
-    let database = engine.hash().compression.database(db);
+    let database = engine.shared().compression.database(db);
     let sample = Sample::of(engine, db, rng);
     let inherited = sample.dictionary.as_ref().filter(|_| !database.encoder.read().dictionary.is_trained());
     let fallback = match is_stale {
@@ -73,7 +73,7 @@ pub(super) fn train(engine: &Engine, db: usize, is_stale: bool, rng: &mut Rng) -
     let current = fallback.clone().unwrap_or_else(|| Arc::clone(&database.encoder.read()));
     let before = sample.test(&current).stored;
     // Counted over all databases, because SWAPDB moves dictionaries between them.
-    let most = DICTIONARIES_MAX * engine.hash().compression.databases().count();
+    let most = DICTIONARIES_MAX * engine.shared().compression.databases().count();
     let trained =
         (engine.compression_stats().dictionaries < most).then(|| sample.train(&database.totals)).flatten();
     let trial = trained.as_ref().map(|trained| sample.test(trained));

@@ -186,7 +186,7 @@ impl Chart {
         self.counts = Some(Arc::new(counts));
         let db = self.db.unwrap_or(0);
         if keys > 0 && self.in_use.is_none() {
-            engine.hash().queues(db).resize(engine.hash().uses(db), keys);
+            engine.shared().queues(db).resize(engine.shared().uses(db), keys);
         }
     }
 }

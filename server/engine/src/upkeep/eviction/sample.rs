@@ -170,9 +170,9 @@ impl Engine {
     fn sample(&self, cx: &mut Context<'_>, eviction: Eviction, chart: &mut Chart) {
         let (mut batch, samples) = eviction.batch(chart.keys());
         let samples = samples.saturating_add(if chart.independent > 0 { BUCKET_SURPLUS } else { 0 });
-        let queues = self.hash().queues(chart.db.unwrap_or(0));
+        let queues = self.shared().queues(chart.db.unwrap_or(0));
         let mut ranker =
-            Ranker::new(eviction.first, &chart.policy, queues, self.hash().tuned.counting(), cx.rng);
+            Ranker::new(eviction.first, &chart.policy, queues, self.shared().tuned.counting(), cx.rng);
         let mut seen = 0;
         let mut misses = 0;
         let mut passed = 0;
@@ -188,13 +188,13 @@ impl Engine {
                     break 'sampling;
                 }
                 misses += 1;
-                let uses = self.hash().uses(place.db);
-                let queues = self.hash().queues(place.db);
+                let uses = self.shared().uses(place.db);
+                let queues = self.shared().queues(place.db);
                 let Some(slot) = chart.lock(self, place) else { continue };
                 passed += draw.visit(&slot, eviction.among, |entry| {
                     misses = 0;
                     seen += 1;
-                    let usage = self.hash().usage(place.db, entry, uses, cx.now);
+                    let usage = self.shared().usage(place.db, entry, uses, cx.now);
                     let expiry = entry.deadline();
                     let staleness = ranker.rank(queues, entry, usage, cx.now);
                     let hash = self.hash().of(entry.key());

@@ -62,7 +62,7 @@ impl Cache {
 
     /// Names that stay in the sample at any stride of these tests.
     fn sampled_keys(&self) -> impl Iterator<Item = String> + use<> {
-        let function = self.bench.engine.hash().function();
+        let function = self.bench.engine.hash().clone();
         (0..)
             .map(|n| format!("key{n}"))
             .filter(move |key| KeyId::new(function.of(key.as_bytes()), 0).0 < u64::MAX / 256)
@@ -261,7 +261,7 @@ fn seeding_finds_the_sampled_keys_within_the_records() {
 fn a_hot_key_takes_few_events_and_a_flood_is_counted_as_lost() {
     let mut cache = Cache::new(LRU, Uses::Time, 1 << 20);
     let key = cache.sampled_keys().next().unwrap();
-    cache.bench.engine.hash().trace.set_bounds(cache.simulation.key_bound(), 0);
+    cache.bench.engine.shared().trace.set_bounds(cache.simulation.key_bound(), 0);
     for _ in 0..1000 {
         cache.bench.run(&format!("INCR {key}"));
         cache.bench.run(&format!("GET {key}"));

@@ -7,7 +7,7 @@ use super::NameLog;
 use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::entry::Entry;
-use crate::store::slot::{Hashed, Place, SlotData};
+use crate::store::slot::{Place, SlotData};
 use crate::store::table::CURSOR_BITS;
 use crate::store::trace::KeyId;
 use crate::store::tuning::Uses;
@@ -52,9 +52,9 @@ impl Engine {
 
     /// When a key was last used. Unlike `now` less its idle time, it stays the same until the next use.
     pub fn last_use(&self, db: usize, key: &[u8], now: Timestamp) -> Option<Timestamp> {
-        let hasher = self.hash();
+        let shared = self.shared();
         let slot = self.slot(Place { db, slot: Slot::of_key(key) }).force_lock();
-        let entry = slot.get(Hashed { bytes: key, hash: hasher.of(key), hasher })?;
-        (hasher.uses(db) == Uses::Time).then(|| hasher.usage(db, entry, Uses::Time, now).last_use(now))
+        let entry = slot.get(shared.hashed(key))?;
+        (shared.uses(db) == Uses::Time).then(|| shared.usage(db, entry, Uses::Time, now).last_use(now))
     }
 }
