@@ -70,6 +70,7 @@ const UNSAFE_FILES: [&str; 20] = [
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
     // Slots that are borrowed while they are pinned.
+    "server/engine/src/store/slot/handle.rs",
     "server/engine/src/store/slot/sparse.rs",
     // One call of zstd that has no safe wrapper.
     "server/engine/src/store/codec.rs",

@@ -2,7 +2,12 @@
 //!
 //! A [sparse](super::sparse) slot may be freed and allocated again whenever it is empty. So an empty one has no gate, hooks or mark of
 //! its own, and takes them from the [`Defaults`] each time it is locked. Whoever changes those then visits the slots that exist.
+//!
+//! Dropping a pin may free its slot. A plain reference must outlive every call that it is passed to, `drop` included, so one that
+//! travels with a pin is wrapped in [`ManuallyDrop`], which may dangle.
+#![expect(unsafe_code, reason = "a guard drops its lock by hand")]
 
+use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize, fence};
@@ -102,7 +107,7 @@ impl Source<'_> {
 
 /// A slot that is not locked yet.
 pub(crate) struct SlotRef<'e> {
-    cell: &'e SlotCell,
+    cell: ManuallyDrop<&'e SlotCell>,
     pin: Option<Pin<'e>>,
     source: Option<Source<'e>>,
 }
@@ -110,7 +115,7 @@ pub(crate) struct SlotRef<'e> {
 /// A locked slot.
 pub(crate) struct Guard<'e> {
     /// It is unlocked before the pin goes.
-    data: MutexGuard<'e, SlotData>,
+    data: ManuallyDrop<MutexGuard<'e, SlotData>>,
     pin: Option<Pin<'e>>,
 }
 
@@ -145,6 +150,8 @@ impl Drop for Guard<'_> {
         {
             pin.note_vacant();
         }
+        // SAFETY: nothing uses the field afterwards.
+        unsafe { ManuallyDrop::drop(&mut self.data) };
     }
 }
 
@@ -152,7 +159,7 @@ impl<'e> SlotRef<'e> {
     /// One that has its own state, and lasts.
     #[inline]
     pub(crate) fn fixed(cell: &'e SlotCell) -> Self {
-        Self { cell, pin: None, source: None }
+        Self { cell: ManuallyDrop::new(cell), pin: None, source: None }
     }
 
     pub(crate) fn existing(slots: &'e SparseSlots, source: Source<'e>) -> Option<Self> {
@@ -166,12 +173,12 @@ impl<'e> SlotRef<'e> {
 
     #[inline]
     fn sparse((cell, pin): Pinned<'e>, source: Source<'e>) -> Self {
-        Self { cell, pin, source: Some(source) }
+        Self { cell: ManuallyDrop::new(cell), pin, source: Some(source) }
     }
 
     #[inline]
     pub(crate) fn address(&self) -> *const SlotCell {
-        self.cell
+        *self.cell
     }
 
     #[inline(always)]
@@ -202,7 +209,9 @@ impl<'e> SlotRef<'e> {
                     drop(data);
                     backoff.spin()?;
                 }
-                Respect::AllBut(..) | Respect::Nobody => return Some(Guard { data, pin: self.pin }),
+                Respect::AllBut(..) | Respect::Nobody => {
+                    return Some(Guard { data: ManuallyDrop::new(data), pin: self.pin });
+                }
             }
         }
     }
@@ -210,6 +219,6 @@ impl<'e> SlotRef<'e> {
     /// The case of [`Self::lock`] that cannot fail: no timeout, and no reservation is respected.
     #[inline]
     pub(crate) fn force_lock(self) -> Guard<'e> {
-        Guard { data: self.prepare(self.cell.force_lock()), pin: self.pin }
+        Guard { data: ManuallyDrop::new(self.prepare(self.cell.force_lock())), pin: self.pin }
     }
 }

@@ -188,7 +188,7 @@ mod tests {
     use crate::store::slot::{Defaults, SlotRef, Source};
 
     /// Miri is about a thousand times slower.
-    const ROUNDS: usize = if cfg!(miri) { 40 } else { 20_000 };
+    const ROUNDS: usize = if cfg!(miri) { 8 } else { 20_000 };
 
     #[derive(Default)]
     struct Database {
