@@ -182,7 +182,7 @@ const _: () = assert!(CURSOR_BITS + SLOT_BITS <= f64::MANTISSA_DIGITS);
 /// Clients keep that number in a double, so it has at most 53 bits. The bucket is stored bit-reversed: its low bits are
 /// zero unless the slot is huge, so the number also survives the 14 digits of Lua's `tostring`.
 fn encode_cursor(cursor: Cursor) -> u64 {
-    reversed(cursor.bucket()) << SLOT_BITS | cursor.slot() as u64
+    reversed(cursor.bucket) << SLOT_BITS | cursor.slot as u64
 }
 
 fn decode_cursor(db: usize, number: u64) -> Cursor {
@@ -210,9 +210,9 @@ pub(crate) fn scan(
             page.finish(0);
             return Ok(());
         };
-        cursor.advance(scan_slot(report, cx, place, cursor.bucket(), &mut page, &options).unwrap_or(0));
+        cursor.advance(scan_slot(report, cx, place, cursor.bucket, &mut page, &options).unwrap_or(0));
     }
-    page.finish(if cursor.slot() < SLOT_COUNT.into() { encode_cursor(cursor) } else { 0 });
+    page.finish(if cursor.slot < SLOT_COUNT.into() { encode_cursor(cursor) } else { 0 });
     Ok(())
 }
 

@@ -18,8 +18,8 @@ use crate::value::Kind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
     db: usize,
-    slot: usize,
-    bucket: u64,
+    pub(crate) slot: usize,
+    pub(crate) bucket: u64,
     /// The first database to leave out.
     end: usize,
     /// The only slot to visit in each database.
@@ -99,17 +99,8 @@ impl Cursor {
     /// The second half of a step, for a caller that locks the slot from [`Self::seek`] itself. Without `data` it skips the slot.
     pub(crate) fn read(&mut self, engine: &Engine, data: Option<&SlotData>, visit: impl FnMut(&Entry)) {
         let Some(data) = data else { return self.skip_slot() };
-        let mut bucket = self.bucket;
-        data.next_entries(engine.hash(), &mut bucket).into_iter().for_each(visit);
-        self.advance(bucket);
-    }
-
-    pub(crate) fn slot(&self) -> usize {
-        self.slot
-    }
-
-    pub(crate) fn bucket(&self) -> u64 {
-        self.bucket
+        data.next_entries(engine.hash(), &mut self.bucket).into_iter().for_each(visit);
+        self.advance(self.bucket);
     }
 
     /// Goes on at the bucket that a table's scan has returned, which is 0 after its last.
@@ -237,7 +228,7 @@ mod tests {
         bench.db = 1;
         crowd(&mut bench, 2000);
         let mut cursor = Cursor::ALL;
-        while cursor.bucket() == 0 {
+        while cursor.bucket == 0 {
             assert!(cursor.step(&bench.engine, |_| {}).is_some());
         }
         bench.check("FLUSHDB", "+OK");

@@ -13,7 +13,7 @@ use nuthatch_proto::slot::Slot;
 use nuthatch_slab::{BLOCK_MAX, Draining};
 use smallvec::SmallVec;
 
-use super::defrag::{Defrag, DefragCounts, DefragStep, Scope};
+use super::defrag::{Defrag, DefragCounts, Scope};
 use crate::base::defrag_pass::Pass;
 use crate::base::work;
 use crate::engine::Engine;
@@ -59,7 +59,6 @@ pub struct Compaction {
     walk: Defrag,
     /// Those to look keys up in, beginning with that of the last entry.
     databases: Vec<usize>,
-    moved_keys: u64,
     held: Held,
 }
 
@@ -70,7 +69,7 @@ impl Compaction {
         walk.pass = Pass::draining(is_stray);
         let databases =
             engine.used_databases().filter(|&db| engine.occupied(db, 0).next().is_some()).collect();
-        Self { walk, databases, moved_keys: 0, held: Held::default() }
+        Self { walk, databases, held: Held::default() }
     }
 
     /// Takes the first few blocks off `slab`, and moves the entries among them. Returns whether more is left. What stays in the slab is
@@ -101,7 +100,8 @@ impl Compaction {
         }
         for (slot, key, address) in hints {
             if self.move_entry(engine, slot, key, address) {
-                self.moved_keys += 1;
+                self.walk.counts.hits += 1;
+                self.walk.counts.key_hits += 1;
                 slab.live = slab.live.saturating_sub(1);
             }
         }
@@ -141,15 +141,12 @@ impl Compaction {
             self.walk.restart(scope);
             self.held = Held::default();
         }
-        self.walk.step(engine, effort, |cell| self.held.lock(cell)) != DefragStep::Done
+        self.walk.step(engine, effort, |cell| self.held.lock(cell))
     }
 
     /// What was done since the last call.
     pub fn take_counts(&mut self) -> DefragCounts {
-        let mut counts = self.walk.take_counts();
-        counts.hits += self.moved_keys;
-        counts.key_hits += std::mem::take(&mut self.moved_keys);
-        counts
+        self.walk.take_counts()
     }
 }
 

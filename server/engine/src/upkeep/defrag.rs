@@ -3,6 +3,8 @@
 //! A walk offers all blocks to a [`Pass`], in steps that hold one slot's lock for a bounded effort.
 //! Only addresses change, so a step needs no execution guard and has no effects. The caller decides when steps run.
 
+use std::mem::take;
+
 use crate::base::defrag_pass::Pass;
 use crate::base::work;
 use crate::engine::Engine;
@@ -10,17 +12,6 @@ use crate::engine::cursor::Cursor;
 use crate::engine::locked::Guard;
 use crate::store::slot::{Place, SlotRef};
 use crate::store::table::Position;
-
-/// What a step of a [`Defrag`] came to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DefragStep {
-    /// There is more to do.
-    More,
-    /// A slot was locked, and is left out.
-    Locked,
-    /// The cycle is over.
-    Done,
-}
 
 /// What steps did, under the names of Redis's INFO.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -67,19 +58,20 @@ pub(super) struct Defrag {
     blocks: usize,
     /// Whether one of those was moved.
     has_moved: bool,
-    key_hits: u64,
-    key_misses: u64,
+    /// Without the blocks that the pass has counted.
+    pub(super) counts: DefragCounts,
 }
 
 impl Defrag {
     /// Works on one slot, for about as long as it takes to look at `effort` blocks. A slot that `lock` refuses is left out.
+    /// Returns whether more may be left.
     pub(super) fn step<'e>(
         &mut self,
         engine: &'e Engine,
         effort: usize,
         lock: impl FnOnce(SlotRef<'e>) -> Option<Guard<'e>>,
-    ) -> DefragStep {
-        let Some((place, cell)) = self.cursor.seek(engine) else { return DefragStep::Done };
+    ) -> bool {
+        let Some((place, cell)) = self.cursor.seek(engine) else { return false };
         if self.place.replace(place) != Some(place) {
             self.within = Position::default();
             self.blocks = 0;
@@ -87,7 +79,7 @@ impl Defrag {
         }
         let Some(mut data) = lock(cell) else {
             self.cursor.skip_slot();
-            return DefragStep::Locked;
+            return true;
         };
         let _step = work::Step::with_budget("defragmentation", effort);
         self.pass.grant(effort.max(1));
@@ -97,12 +89,12 @@ impl Defrag {
             self.has_moved |= self.pass.moved > moved;
             self.blocks = rest.unwrap_or(0);
             if rest.is_some() {
-                return DefragStep::More;
+                return true;
             }
-            if std::mem::take(&mut self.has_moved) {
-                self.key_hits += u64::from(part.is_key());
+            if take(&mut self.has_moved) {
+                self.counts.key_hits += u64::from(part.is_key());
             } else {
-                self.key_misses += u64::from(part.is_key());
+                self.counts.key_misses += u64::from(part.is_key());
             }
             match self.scope {
                 Scope::Everything => self.within.advance(),
@@ -110,7 +102,7 @@ impl Defrag {
             }
         }
         self.cursor.skip_slot();
-        DefragStep::More
+        true
     }
 
     pub(super) fn restart(&mut self, scope: Scope) {
@@ -121,13 +113,9 @@ impl Defrag {
 
     /// What was done since the last call.
     pub(crate) fn take_counts(&mut self) -> DefragCounts {
-        use std::mem::take;
-        DefragCounts {
-            hits: take(&mut self.pass.moved),
-            misses: take(&mut self.pass.kept),
-            key_hits: take(&mut self.key_hits),
-            key_misses: take(&mut self.key_misses),
-        }
+        self.counts.hits += take(&mut self.pass.moved);
+        self.counts.misses += take(&mut self.pass.kept);
+        take(&mut self.counts)
     }
 }
 
@@ -189,7 +177,7 @@ mod tests {
         assert!(before.iter().all(|reply| !reply.starts_with('-') && reply != "[]"));
         let counts = [1, 7, 1000].map(|effort| {
             let mut defrag = moving_everything();
-            while defrag.step(&bench.engine, effort, try_lock) != DefragStep::Done {}
+            while defrag.step(&bench.engine, effort, try_lock) {}
             defrag.take_counts()
         });
         assert_eq!((counts[0].key_hits, counts[0].key_misses), (3003 + 20, 0));
@@ -204,7 +192,7 @@ mod tests {
         fill(&mut model);
         let mut defrag = moving_everything();
         for n in 0..3000 {
-            if defrag.step(&bench.engine, 5, try_lock) == DefragStep::Done {
+            if !defrag.step(&bench.engine, 5, try_lock) {
                 defrag = moving_everything();
             }
             let writes =
@@ -231,7 +219,7 @@ mod tests {
             bench.run(&format!("XREADGROUP GROUP group consumer STREAMS {{streams}}{n} >"));
         }
         for mut defrag in [Defrag::default(), moving_everything()] {
-            while defrag.step(&bench.engine, 1000, try_lock) != DefragStep::Done {}
+            while defrag.step(&bench.engine, 1000, try_lock) {}
         }
         bench.check("FLUSHALL", "+OK");
         while bench.engine.reclaim(512) > 0 {}
@@ -244,10 +232,13 @@ mod tests {
         bench.check("MSET a 1 b 2", "+OK");
         let _held = bench.engine.slot(Place { db: 0, slot: Slot::of_key(b"a") }).force_lock();
         let mut defrag = moving_everything();
-        let steps = std::iter::repeat_with(|| defrag.step(&bench.engine, 100, try_lock));
-        let locked =
-            steps.take_while(|&step| step != DefragStep::Done).filter(|&step| step == DefragStep::Locked);
-        assert_eq!(locked.count(), 1);
+        let mut refused = 0;
+        while defrag.step(&bench.engine, 100, |slot| {
+            let guard = try_lock(slot);
+            refused += usize::from(guard.is_none());
+            guard
+        }) {}
+        assert_eq!(refused, 1);
         assert_eq!(defrag.take_counts().key_hits, 1);
     }
 }

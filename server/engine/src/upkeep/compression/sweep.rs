@@ -71,7 +71,7 @@ impl Sweep {
             let Some((place, cell)) = self.cursor.seek(engine) else { return false };
             let Some(mut data) = cell.lock(OnBusy::Defer, Respect::Nobody) else { return true };
             let mut due = SmallVec::<[_; 16]>::new();
-            let next = data.scan(self.cursor.bucket(), |entry| {
+            let next = data.scan(self.cursor.bucket, |entry| {
                 self.keys += 1;
                 effort += LOOK;
                 if is_due(entry) {
