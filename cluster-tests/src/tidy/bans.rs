@@ -58,7 +58,7 @@ const MESSAGES: [Ban; 2] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 20] = [
+const UNSAFE_FILES: [&str; 21] = [
     // One system call between fork and exec.
     "cluster-tests/harness/src/launch.rs",
     // Calls into the scheduler's preloaded library.
