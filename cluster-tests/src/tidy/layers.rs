@@ -20,7 +20,7 @@ const ENGINE_LAYERS: &[&str] =
 const DISPATCH_LAYERS: &[&str] = &[
     "asked", "window", "gather", "intake", "scheduler", "shedding", "ledger", "refusal", "status", "runner", "job", "thread",
     "command", "env", "wait", "eviction", "receipt", "reply", "track",
-    "account", "reject", "resolve", "authorize", "forward", "route", "admit",
+    "account", "reject", "resolve", "authorize", "forward", "admit", "route",
     "expiry", "memory", "migrate", "deferred",
     "batch", "keys", "search", "execute", "nested", "block", "request", "script", "transaction",
     "resume", "pipeline", "large", "applied", "tests",
@@ -232,7 +232,7 @@ mod tests {
         for (file, text, expected) in [
             ("admit.rs", "use super::batch::Batch;", 1),
             ("admit/single.rs", "use crate::dispatch::Batch;", 1),
-            ("route.rs", "use super::admit;", 1),
+            ("admit.rs", "use super::route;", 1),
             ("script.rs", "\nimpl Batch<'_> { fn f(&self) { self.exec() }\n}", 1),
             ("execute.rs", "fn f() { batch.exec() }", 1),
             ("pipeline.rs", "fn f() { batch.exec() }", 0),

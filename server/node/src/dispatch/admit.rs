@@ -1,7 +1,7 @@
 //! The admit phase: whether the state of the client and the node lets a command run now.
 //!
-//! Its keys do not matter here, except that a redirection takes precedence over most refusals. EXEC counts as the commands
-//! that it would run. A batch asks once whether anything but a limit can apply ([`is_open`]).
+//! Where its keys are served does not matter here: the route phase turns an [`Objection`] into a redirection. EXEC counts as the
+//! commands that it would run. A batch asks once whether anything but a limit can apply ([`is_open`]).
 
 pub(crate) mod freshness;
 pub(super) mod memory;
@@ -19,11 +19,11 @@ use nuthatch_proto::resp::Protocol;
 
 use super::command::{Caller, Command, Origin};
 use super::env::Env;
+use super::eviction;
 use super::forward::owner;
-use super::refusal::{Refusal, busy_error};
+use super::refusal::{Objection, Refusal, busy_error};
 use super::status::{has_anothers_data, has_part, is_cut_off};
 use super::thread::EngineSide;
-use super::{eviction, route};
 use crate::admin::client::command_name;
 use crate::admin::{pause, pubsub, sentinel};
 use crate::clients::pause::Concern;
@@ -44,18 +44,19 @@ pub(super) fn check(
     side: &mut EngineSide,
     command: Command<'_>,
     origin: &Origin<'_, '_>,
-) -> Result<Option<Flow>, Refusal> {
+) -> Result<Option<Flow>, Objection> {
     match origin {
         Origin::Client if session.client.is_sentinel() => {
-            from_sentinel_client(&env.thread.node, session, command.spec).map(|()| None)
+            from_sentinel_client(&env.thread.node, session, command.spec)?
         }
-        Origin::Client => from_client(env, session, side, command),
-        Origin::Script(caller) => from_script(env, session, side, command, caller).map(|()| None),
+        Origin::Client => return from_client(env, session, side, command),
+        Origin::Script(caller) => from_script(env, session, side, command, caller)?,
         Origin::Transaction(_) if env.status.limited => {
-            standby::check_copy(&env.thread.node, command.spec, command.args).map(|()| None)
+            standby::check_copy(&env.thread.node, command.spec, command.args)?
         }
-        Origin::Primary | Origin::Transaction(_) => Ok(None),
+        Origin::Primary | Origin::Transaction(_) => {}
     }
+    Ok(None)
 }
 
 /// Whether only [`check_limits`] can keep the client's commands from running at once.
@@ -82,11 +83,9 @@ fn from_client(
     session: &mut Session,
     side: &mut EngineSide,
     command: Command<'_>,
-) -> Result<Option<Flow>, Refusal> {
+) -> Result<Option<Flow>, Objection> {
     let (Command { spec, args, .. }, node) = (command, &*env.thread.node);
-    if !memory::reserve(env, session, command)
-        .or_else(|refusal| refuse_here(env, session, command, refusal))?
-    {
+    if !memory::reserve(env, session, command).map_err(Objection::Local)? {
         session.last_command = counters::place(spec);
         return Ok(Some(session.retry(Condition::Memory)));
     }
@@ -95,17 +94,17 @@ fn from_client(
         return Ok(Some(Flow::Close));
     }
     if !session.auth.authenticated() && !spec.flags.contains(Flags::NO_AUTH) {
-        return Err(Refusal::Unauthenticated);
+        return Err(Refusal::Unauthenticated.into());
     }
     if session.proxy.is_some() {
         // The state of the node that runs the command counts, not this one's.
-        return by_client_mode(session, spec).map_or(Ok(None), Err);
+        return by_client_mode(session, spec).map_or(Ok(None), |refusal| Err(refusal.into()));
     }
     if session.client.forwarded.is_some() {
         owner::admit(env.thread, session, spec)?;
     }
     if env.status.limited && !node.effects.disk.is_loaded() && !spec.flags.contains(Flags::LOADING) {
-        return Err(Refusal::Role(LOADING));
+        return Err(Refusal::Role(LOADING).into());
     }
     if has_limits(env, &side.settings) {
         // A large request has waited before it was read, and a deferral would copy it.
@@ -113,7 +112,7 @@ fn from_client(
             session.last_command = counters::place(spec);
             return Ok(Some(session.retry(Condition::Memory)));
         }
-        check_limits(env, session, side, command)?;
+        check_limits(env, session, side, command).map_err(Objection::Local)?;
     }
     if is_throttled(env) && !session.wait.has_waited_for_replicas && may_write(node, session, command) {
         session.last_command = counters::place(spec);
@@ -128,17 +127,17 @@ fn from_client(
         && !skips_role
         && let Some(refusal) = by_role(env, session, &side.settings, command)
     {
-        return refuse_here(env, session, command, refusal);
+        return Err(Objection::Local(refusal));
     }
     if session.client.is_restricted()
         && let Some(refusal) = by_client_mode(session, spec)
     {
-        return refuse_here(env, session, command, refusal);
+        return Err(Objection::Local(refusal));
     }
     // WATCH looks at keys, so it needs the thread's execution guard.
     let lacks_guard = spec.handler == Handler::Transaction(TransactionCommand::Watch) && env.guard.is_none();
     if env.busy && (lacks_guard || !spec.flags.contains(Flags::ALLOW_BUSY)) {
-        return Err(Refusal::Busy(busy_error(node)));
+        return Err(Refusal::Busy(busy_error(node)).into());
     }
     let is_held = is_paused && pause::is_held(&node.pause, env.now, (spec, args), session, &node.scripts);
     // If the failover has just ended, the command starts over, so that the new role is checked.
@@ -230,20 +229,6 @@ fn from_script(
     Ok(())
 }
 
-/// The refusal, or a redirection if the command's keys are served elsewhere.
-#[cold]
-fn refuse_here<T>(
-    env: &Env<'_>,
-    session: &mut Session,
-    command: Command<'_>,
-    refusal: Refusal,
-) -> Result<T, Refusal> {
-    if !env.thread.node.is_plain(&session.client) {
-        route::slot_here(env, session, command)?;
-    }
-    Err(refusal)
-}
-
 /// Whether [`check_limits`] has anything to check.
 #[inline]
 pub(super) fn has_limits(env: &Env<'_>, settings: &Settings) -> bool {
@@ -254,7 +239,7 @@ pub(super) fn has_limits(env: &Env<'_>, settings: &Settings) -> bool {
 #[cold]
 pub(super) fn check_limits(
     env: &Env<'_>,
-    session: &mut Session,
+    session: &Session,
     side: &mut EngineSide,
     command: Command<'_>,
 ) -> Result<(), Refusal> {
@@ -264,7 +249,7 @@ pub(super) fn check_limits(
         _ => spec.flags,
     };
     let db = session.db;
-    let room = match side.has_database_rules() {
+    match side.has_database_rules() {
         false if flags.contains(Flags::DENYOOM) => eviction::make_room(env, session, side, db, command.args),
         true if queue.is_none() => eviction::make_room_for(env, session, side, db, spec, command.args),
         // A transaction may select other databases, so it is checked as a whole.
@@ -272,12 +257,8 @@ pub(super) fn check_limits(
             eviction::make_room_for_exec(env, session, side)
         }
         true | false => Ok(()),
-    };
-    room.or_else(|full| refuse_here(env, session, command, full.into()))?;
-    if !flags.contains(Flags::WRITE) {
-        return Ok(());
-    }
-    check_durability(env, &side.settings).or_else(|refusal| refuse_here(env, session, command, refusal))
+    }?;
+    if flags.contains(Flags::WRITE) { check_durability(env, &side.settings) } else { Ok(()) }
 }
 
 /// Whether a write would reach the disk and enough replicas.

@@ -1,6 +1,7 @@
 //! Every reason for which a command is refused before it runs.
 
 use nuthatch_proto::redirect::Redirect;
+use nuthatch_proto::slot::Slot;
 
 use crate::state::Node;
 use crate::sys::clock;
@@ -121,6 +122,22 @@ impl From<Redirect> for Refusal {
 impl From<Refusal> for Vec<u8> {
     fn from(refusal: Refusal) -> Self {
         if let Refusal::Malformed(text) = refusal { text } else { refusal.to_string().into_bytes() }
+    }
+}
+
+/// Why the admit phase stops a command. The route phase decides which refusal the client gets.
+pub(super) enum Objection {
+    /// It holds wherever the command's keys are served.
+    Final(Refusal),
+    /// It concerns only this node, so a redirection takes precedence.
+    Local(Refusal),
+    /// This replica is too old for the client, which is sent to the slot's primary.
+    TooOld(Slot),
+}
+
+impl From<Refusal> for Objection {
+    fn from(refusal: Refusal) -> Self {
+        Self::Final(refusal)
     }
 }
 

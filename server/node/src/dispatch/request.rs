@@ -18,7 +18,7 @@ use nuthatch_proto::resp::ReplyWriter;
 
 use super::batch::Batch;
 use super::command::{Command, Origin};
-use super::refusal::Refusal;
+use super::refusal::{Objection, Refusal};
 use super::thread::Thread;
 use super::{admit, authorize, execute, reply, route, track};
 use crate::admin::audit;
@@ -38,7 +38,9 @@ pub(super) fn run(
     execute: impl FnOnce(&mut Batch<'_>, &mut Origin<'_, '_>, &mut ReplyWriter<'_>) -> Flow,
 ) -> Result<Flow, Refusal> {
     authorize::check(&batch.env, batch.session, &batch.engine.settings, command, origin)?;
-    if let Some(flow) = admit::check(&batch.env, batch.session, batch.engine, command, origin)? {
+    if let Some(flow) = admit::check(&batch.env, batch.session, batch.engine, command, origin)
+        .map_err(|objection| route::redirect_or_refuse(&batch.env, batch.session, command, objection))?
+    {
         return Ok(flow);
     }
     if let Some(flow) =
@@ -80,6 +82,8 @@ pub(super) fn run_fast(
             return batch.session.retry(Condition::Memory);
         }
         if let Err(refusal) = admit::check_limits(&batch.env, batch.session, batch.engine, command) {
+            let refusal =
+                route::redirect_or_refuse(&batch.env, batch.session, command, Objection::Local(refusal));
             return batch.refuse(refusal, Some(command.spec), command.args, replies);
         }
     }

@@ -19,7 +19,8 @@ use nuthatch_proto::slot::Slot;
 use super::command::{Caller, Command, Origin, first_slot, waits_for_exec};
 use super::env::Env;
 use super::forward;
-use super::refusal::Refusal;
+use super::refusal::{Objection, Refusal};
+use super::status::is_readable_replica;
 use super::thread::{EngineSide, Thread};
 use crate::admin::pubsub;
 use crate::cluster::control::MetadataHandle;
@@ -79,6 +80,26 @@ pub(super) fn check(
             queue::enqueue(env, session, settings, command, reply).map(Some)
         }
         Origin::Client | Origin::Primary | Origin::Transaction(_) => Ok(None),
+    }
+}
+
+/// What the client is told of a command that was not admitted.
+#[cold]
+pub(super) fn redirect_or_refuse(
+    env: &Env<'_>,
+    session: &mut Session,
+    command: Command<'_>,
+    objection: Objection,
+) -> Refusal {
+    match objection {
+        Objection::Local(refusal) if !env.thread.node.is_plain(&session.client) => {
+            slot_here(env, session, command).err().map_or(refusal, Refusal::from)
+        }
+        Objection::Local(refusal) | Objection::Final(refusal) => refusal,
+        Objection::TooOld(slot) => {
+            let moved = slot_served(env, session, slot, Access::default()).err();
+            Refusal::Stale(moved.unwrap_or(Redirect::TryAgain).to_string())
+        }
     }
 }
 
@@ -234,18 +255,8 @@ pub(super) fn cursor_here(
     }
 }
 
-pub(super) fn slot_served(
-    env: &Env<'_>,
-    session: &Session,
-    slot: Slot,
-    access: Access,
-) -> Result<(), Redirect> {
+fn slot_served(env: &Env<'_>, session: &Session, slot: Slot, access: Access) -> Result<(), Redirect> {
     env.view.as_ref().map_or(Ok(()), |view| check_slot(&env.thread.node, session, view, slot, access))
-}
-
-#[inline]
-pub(super) fn redirector<'b>(node: &'b Node, session: &'b Session) -> Redirector<'b> {
-    Redirector { config: &node.config, session }
 }
 
 /// What the command asks of its slot.
@@ -296,18 +307,13 @@ fn check_slot(
         return Ok(());
     }
     // Who reads from a copy that is none at the moment, an old one, or one of a part, is sent to the primary.
-    let is_aligned = |(me, shard)| view.replication.alignment.holds(me, shard, view.topology.applied());
-    let is_readable = || {
-        view.replication.is_readable()
-            && view.standing.grant().zip(view.topology.owner(slot)).is_some_and(is_aligned)
-    };
     let reads_here = access.readonly || node.is_plain(&session.client);
-    let readonly = reads_here && !view.has_part && is_readable();
+    let readonly = reads_here && is_readable_replica(view, slot);
     let access = Access { readonly, ..access };
     match route(&view.topology, &view.standing, slot, access) {
         Route::Serve => Ok(()),
         refused @ (Route::Moved { .. } | Route::SlotNotServed | Route::ClusterDown) => {
-            redirector(node, session).refusal(&view.topology, refused).map_or(Ok(()), Err)
+            Redirector { config: &node.config, session }.refusal(&view.topology, refused).map_or(Ok(()), Err)
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The node's state as the admit phase reads it, once per batch.
 
 use nuthatch_config::Settings;
+use nuthatch_proto::slot::Slot;
 
 use super::refusal::Refusal;
 use crate::cluster::control::MetadataHandle;
@@ -58,4 +59,12 @@ pub(super) fn is_cut_off(cluster: Option<&MetadataHandle>, insync: bool) -> bool
 #[inline]
 fn is_limited_in_single_layout(view: &View, insync: bool) -> bool {
     !view.serves_single_shard() || view.replication.reign.has_lost_lease(insync)
+}
+
+/// Whether this node is a replica of the slot's shard, with a copy that is whole and current.
+pub(super) fn is_readable_replica(view: &View, slot: Slot) -> bool {
+    let Some((me, shard)) = view.standing.grant().zip(view.topology.owner(slot)) else { return false };
+    let is_replica = view.standing.serves() && !shard.is_offline() && shard.has_replica(me.node);
+    let is_whole = !view.has_part && view.replication.is_readable();
+    is_replica && is_whole && view.replication.alignment.holds(me, shard, view.topology.applied())
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::replication::freshness::Missing;
-use nuthatch_cluster::routing::Access;
 use nuthatch_cluster::standby::history;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, ScriptCommand};
 use nuthatch_proto::ids::Timestamp;
@@ -17,12 +16,11 @@ use nuthatch_proto::position::Token;
 use nuthatch_proto::redirect::Redirect;
 use tokio::time::timeout;
 
-use super::{refuse_here, runs_any};
+use super::runs_any;
 use crate::cluster::metadata::View;
 use crate::dispatch::command::{Command, first_slot, waits_for_exec};
 use crate::dispatch::env::Env;
-use crate::dispatch::refusal::Refusal;
-use crate::dispatch::route;
+use crate::dispatch::refusal::{Objection, Refusal};
 use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
@@ -52,7 +50,7 @@ pub(super) fn check(
     env: &Env<'_>,
     session: &mut Session,
     command: Command<'_>,
-) -> Result<Option<Flow>, Refusal> {
+) -> Result<Option<Flow>, Objection> {
     let (node, spec, reads) = (&*env.thread.node, command.spec, &session.reads);
     if (session.multi.queue.is_some() && waits_for_exec(spec))
         || !runs_any(session, spec, may_read)
@@ -69,11 +67,11 @@ pub(super) fn check(
         let is_misrouted = session.client.forwarded.is_some() && session.readonly;
         return match reads.token().map_or(Ok(()), |token| in_log(node, view, token)) {
             Ok(()) => Ok(None),
-            Err(Missing::Lost) if !is_misrouted => refuse_here(env, session, command, Refusal::PositionLost),
+            Err(Missing::Lost) if !is_misrouted => Err(Objection::Local(Refusal::PositionLost)),
             Err(_) if session.client.forwarded.is_none() => {
-                refuse_here(env, session, command, Refusal::Stale(AHEAD.to_owned()))
+                Err(Objection::Local(Refusal::Stale(AHEAD.to_owned())))
             }
-            Err(_) => refuse_here(env, session, command, Redirect::TryAgain.into()),
+            Err(_) => Err(Objection::Local(Redirect::TryAgain.into())),
         };
     }
     // A read that is redirected looks up no key, and must still make the primary send sooner.
@@ -141,25 +139,24 @@ fn at_replica(node: &Node, view: &View, token: &Token) -> Result<(), Missing> {
 
 /// Sends the client to the primary, in the way that it understands.
 #[cold]
-fn redirect(env: &Env<'_>, session: &Session, Command { spec, args, .. }: Command<'_>) -> Refusal {
+fn redirect(env: &Env<'_>, session: &Session, Command { spec, args, .. }: Command<'_>) -> Objection {
     let node = &env.thread.node;
     Total::StaleReads.add(1);
     if session.client.forwarded.is_some() {
-        return Redirect::TryAgain.into();
+        return Objection::Final(Redirect::TryAgain.into());
     }
     if !node.looks_standalone_to(&session.client) {
         let slot = first_slot(spec, args)
             .or_else(|| session.multi.queue.as_ref()?.commands.iter().find_map(|queued| queued.slot))
             .unwrap_or_else(|| env.thread.routes().home);
-        let moved = route::slot_served(env, session, slot, Access::default()).err();
-        return Refusal::Stale(moved.unwrap_or(Redirect::TryAgain).to_string());
+        return Objection::TooOld(slot);
     }
     let primary = match &env.view {
         Some(view) => super::single::other_primary(node, session, view),
         None => node.role.primary().map(|primary| (primary.host, primary.port)),
     };
     match primary.filter(|_| session.redirects) {
-        Some((host, port)) => Refusal::ToPrimary(host, port),
-        None => Refusal::Stale(TOO_OLD.to_owned()),
+        Some((host, port)) => Refusal::ToPrimary(host, port).into(),
+        None => Refusal::Stale(TOO_OLD.to_owned()).into(),
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A plain client hears what a standalone replica would say. Other clients are treated as in a sharded cluster.
 
-use nuthatch_cluster::routing::Access;
 use nuthatch_proto::command_table::{Flags, Handler, ScriptCommand, TransactionCommand};
+use nuthatch_proto::redirect::Redirect;
 
 use super::{is_for_primary, runs_any};
 use crate::admin::pause::concerned;
@@ -12,8 +12,9 @@ use crate::cluster::metadata::View;
 use crate::dispatch::command::Command;
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
-use crate::dispatch::route;
+use crate::dispatch::status::is_readable_replica;
 use crate::state::Node;
+use crate::state::redirect::Redirector;
 use crate::state::role::READ_ONLY;
 use crate::state::session::Session;
 
@@ -21,7 +22,7 @@ use crate::state::session::Session;
 pub(super) fn other_primary(node: &Node, session: &Session, view: &View) -> Option<(String, u16)> {
     let shard = view.single_shard().filter(|shard| !shard.is_offline())?;
     let primary = view.topology.node(shard.primary.node).filter(|primary| primary.id != view.me)?;
-    Some(route::redirector(node, session).endpoint(primary))
+    Some(Redirector { config: &node.config, session }.endpoint(primary))
 }
 
 pub(super) fn by_role(env: &Env<'_>, session: &Session, command: Command<'_>) -> Option<Refusal> {
@@ -53,5 +54,6 @@ pub(super) fn by_role(env: &Env<'_>, session: &Session, command: Command<'_>) ->
     if writes {
         return Some(Refusal::Role(READ_ONLY));
     }
-    route::slot_served(env, session, slot, Access::default()).err().map(Refusal::from)
+    let has_data = view.served.has(slot) || is_readable_replica(view, slot);
+    (!has_data).then_some(Redirect::ClusterDown.into())
 }
