@@ -79,7 +79,7 @@ fn check(data: &[u8]) {
             }
         }
         let timer = Timer::new(&|| Duration::ZERO, Duration::MAX, Duration::MAX);
-        let limits = Limits { timeout: Duration::MAX, bytes: 1 << 20, can_allocate: |_| true };
+        let limits = Limits { timeout: Duration::MAX, bytes: 1 << 20 };
         for parse in [Request::search, Request::aggregate] {
             let Ok(request) = parse(Arc::clone(index.schema()), args.as_args(), limits).map(Arc::new) else {
                 continue;

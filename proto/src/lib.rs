@@ -11,6 +11,8 @@ pub mod framing;
 pub mod glob;
 pub mod ids;
 pub mod item;
+pub mod memory;
+pub mod outcome;
 pub mod position;
 pub mod redirect;
 pub mod resp;

@@ -18,7 +18,7 @@ const ENGINE_LAYERS: &[&str] =
 /// In the groups of `dispatch.rs`.
 #[rustfmt::skip]
 const DISPATCH_LAYERS: &[&str] = &[
-    "asked", "window", "gather", "intake", "scheduler", "shedding", "ledger", "refusal", "status", "runner", "job", "thread",
+    "asked", "window", "gather", "intake", "scheduler", "shedding", "ledger", "refusal", "status", "meter", "runner", "job", "thread",
     "command", "env", "wait", "eviction", "receipt", "reply", "track",
     "account", "reject", "resolve", "authorize", "forward", "admit", "route",
     "expiry", "memory", "migrate", "deferred",

@@ -6,11 +6,14 @@
 //!
 //! A writer may be bounded by a length and by available memory. Past either it stops growing and [is cut](ReplyWriter::is_cut).
 //! So commands need no error handling for their output: whoever bounds the writer checks once, when the command is done.
+//! The writer also remembers its last error, which is the [outcome](ReplyWriter::outcome) of the command that wrote it.
 
 use std::ops::Range;
 
 use super::double::DoubleText;
 use super::loan::{Attachment, Attachments, Loan};
+use crate::memory::{Memory, Purpose};
+use crate::outcome::{ErrorKind, Outcome};
 
 /// The error that replaces a reply which was cut.
 pub const REPLY_TOO_LARGE: &str =
@@ -43,22 +46,20 @@ pub struct Mark {
     failed: bool,
 }
 
-/// What a writer asks before its buffer grows.
-#[derive(Clone, Copy)]
-enum Admission {
-    None,
-    Capacity(fn(usize) -> bool),
-    Growth(fn(usize) -> bool),
-}
-
 /// Writes replies to the end of a buffer.
 pub struct ReplyWriter<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
     pub(crate) most: usize,
-    admission: Admission,
+    /// Asked before the buffer grows.
+    memory: Option<&'a dyn Memory>,
+    purpose: Purpose,
     /// Output was dropped because the buffer could not grow.
     failed: bool,
+    /// What `memory` answered then, if it refused.
+    shortage: Option<usize>,
+    /// The last error, and where its text lies.
+    error: Option<(ErrorKind, Range<usize>)>,
     attaches: bool,
     /// `most` is lower by their length.
     attachments: Attachments,
@@ -72,8 +73,11 @@ impl<'a> ReplyWriter<'a> {
             out,
             protocol,
             most: usize::MAX,
-            admission: Admission::None,
+            memory: None,
+            purpose: Purpose::WriteReply,
             failed: false,
+            shortage: None,
+            error: None,
             attaches: false,
             attachments: Attachments::default(),
         }
@@ -87,18 +91,11 @@ impl<'a> ReplyWriter<'a> {
         Self { most, ..self }
     }
 
-    /// Asks `can_allocate` before the buffer grows to a new capacity. If it or the allocator refuses, the reply is cut.
+    /// Asks `memory` for the added bytes before the buffer grows. If it or the allocator refuses, the reply is cut.
     #[inline]
     #[must_use]
-    pub fn fallible(self, can_allocate: fn(usize) -> bool) -> Self {
-        Self { admission: Admission::Capacity(can_allocate), ..self }
-    }
-
-    /// Like [`Self::fallible`], but asks only for the added bytes. For an allocator that grows a block without holding it twice.
-    #[inline]
-    #[must_use]
-    pub fn metered(self, can_grow: fn(usize) -> bool) -> Self {
-        Self { admission: Admission::Growth(can_grow), ..self }
+    pub fn metered(self, memory: &'a dyn Memory, purpose: Purpose) -> Self {
+        Self { memory: Some(memory), purpose, ..self }
     }
 
     /// Whether [`Self::bulk_lent`] attaches strings instead of copying them. If so, the caller must send
@@ -114,13 +111,10 @@ impl<'a> ReplyWriter<'a> {
         self.attaches
     }
 
-    /// Lets `write` grow the buffer by another rule than that of [`Self::metered`].
+    /// Changes the purpose of [`Self::metered`], and returns the former one.
     #[inline]
-    pub fn with_meter<R>(&mut self, can_grow: fn(usize) -> bool, write: impl FnOnce(&mut Self) -> R) -> R {
-        let outer = std::mem::replace(&mut self.admission, Admission::Growth(can_grow));
-        let result = write(self);
-        self.admission = outer;
-        result
+    pub fn replace_purpose(&mut self, purpose: Purpose) -> Purpose {
+        std::mem::replace(&mut self.purpose, purpose)
     }
 
     /// About how much a metered buffer grows for `more` bytes.
@@ -152,22 +146,20 @@ impl<'a> ReplyWriter<'a> {
 
     #[cold]
     fn grow(&mut self, more: usize) -> bool {
-        let (len, capacity) = (self.out.len(), self.out.capacity());
-        let (can_allocate, admitted, steps): (_, _, &[usize]) = match self.admission {
-            Admission::None => {
-                self.out.reserve(more);
-                return true;
-            }
-            // When memory is short, a smaller step may still fit.
-            Admission::Capacity(ask) => (ask, 0, &[capacity, capacity / 4]),
-            Admission::Growth(ask) if capacity < SMALL_STEPS_FROM => (ask, capacity, &[capacity]),
-            Admission::Growth(ask) => (ask, capacity, &[capacity / 4]),
+        let Some(memory) = self.memory else {
+            self.out.reserve(more);
+            return true;
         };
-        self.failed = self.is_cut()
-            || !steps.iter().any(|step| {
-                let new = (capacity + step).min(self.most).max(len + more);
-                can_allocate(new - admitted) && self.out.try_reserve_exact(new - len).is_ok()
-            });
+        if self.is_cut() {
+            self.failed = true;
+            return false;
+        }
+        let len = self.out.len();
+        let capacity = self.out.capacity();
+        let step = if capacity < SMALL_STEPS_FROM { capacity } else { capacity / 4 };
+        let new = (capacity + step).min(self.most).max(len + more);
+        self.shortage = memory.reserve(new - capacity, self.purpose).err();
+        self.failed = self.shortage.is_some() || self.out.try_reserve_exact(new - len).is_err();
         !self.failed
     }
 
@@ -198,7 +190,7 @@ impl<'a> ReplyWriter<'a> {
         self.most.saturating_sub(self.out.len())
     }
 
-    /// Whether the reply is incomplete and must not be sent ([`Self::up_to`], [`Self::fallible`]).
+    /// Whether the reply is incomplete and must not be sent ([`Self::up_to`], [`Self::metered`]).
     #[inline]
     pub fn is_cut(&self) -> bool {
         self.failed || self.out.len() > self.most
@@ -208,7 +200,28 @@ impl<'a> ReplyWriter<'a> {
     #[cold]
     pub fn refuse(&mut self, mark: Mark) {
         self.rewind(mark);
-        ReplyWriter::new(self.out, self.protocol).error(REPLY_TOO_LARGE);
+        let mut unmetered = ReplyWriter::new(self.out, self.protocol);
+        unmetered.error(REPLY_TOO_LARGE);
+        self.error = unmetered.error;
+    }
+
+    /// Whether the reply that begins at the mark is an error.
+    #[inline]
+    pub fn outcome(&self, mark: Mark) -> Outcome {
+        match &self.error {
+            Some((kind, text)) if text.start == mark.at + 1 => Outcome::Failed(*kind),
+            _ => Outcome::Done,
+        }
+    }
+
+    /// The text of the last error, which may be an element of a reply. Empty if there is none.
+    pub fn last_error(&self) -> &[u8] {
+        self.error.as_ref().and_then(|(_, text)| self.out.get(text.clone())).unwrap_or_default()
+    }
+
+    /// What the request would have taken in all, if its memory has cut the reply since the mark.
+    pub fn shortage(&self, mark: Mark) -> Option<usize> {
+        self.shortage.filter(|_| !mark.failed)
     }
 
     /// This place in the output.
@@ -239,6 +252,8 @@ impl<'a> ReplyWriter<'a> {
             self.out.shrink_to_fit();
         }
         self.failed = mark.failed;
+        self.shortage.take_if(|_| !mark.failed);
+        self.error.take_if(|(_, text)| text.start > mark.at);
     }
 
     /// Bytes that are RESP already.
@@ -249,13 +264,9 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A writer with the same protocol and limits, for a reply that is built in another buffer.
+    /// A writer with the same protocol and bound, for a reply that is built in another buffer.
     pub fn with_buffer<'b>(&self, out: &'b mut Vec<u8>) -> ReplyWriter<'b> {
-        ReplyWriter {
-            most: self.remaining(),
-            admission: self.admission,
-            ..ReplyWriter::new(out, self.protocol)
-        }
+        ReplyWriter::new(out, self.protocol).up_to(self.remaining())
     }
 
     /// Appends the output of such a writer, cut or whole. An empty buffer is exchanged for it instead.
@@ -323,6 +334,7 @@ impl<'a> ReplyWriter<'a> {
             return;
         }
         self.out.push(b'-');
+        self.error = Some((ErrorKind::of(text), self.out.len()..self.out.len() + len));
         self.out.extend(text[..len].iter().map(|b| if is_break(b) { b' ' } else { *b }));
         self.out.extend_from_slice(b"\r\n");
     }
@@ -348,6 +360,14 @@ impl<'a> ReplyWriter<'a> {
         self.header(b'$', i64::try_from(bytes.len()).unwrap_or(i64::MAX));
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
+    }
+
+    /// A bulk string that may be the name of a key.
+    pub fn key(&mut self, key: &[u8]) {
+        if let Some(memory) = self.memory {
+            memory.note_listed(key);
+        }
+        self.bulk(key);
     }
 
     /// A bulk string that is attached if the writer is [`Self::attaching`] and `lend` has a loan of those bytes.
@@ -491,6 +511,8 @@ impl<'a> ReplyWriter<'a> {
     /// Inserts what `write` writes at the mark. Moves what was written since.
     pub fn insert(&mut self, mark: Mark, write: impl FnOnce(&mut Self)) {
         let end = self.out.len();
+        // An error there becomes an element.
+        self.error.take_if(|(_, text)| text.start > mark.at);
         write(self);
         if !self.is_cut() {
             let inserted = self.out.len() - end;
@@ -507,6 +529,8 @@ impl<'a> ReplyWriter<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     fn written(protocol: Protocol, write: impl FnOnce(&mut ReplyWriter<'_>)) -> String {
@@ -560,6 +584,25 @@ mod tests {
     }
 
     #[test]
+    fn only_a_reply_that_is_an_error_has_failed() {
+        let mut out = Vec::new();
+        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
+        let array = reply.deferred_array();
+        reply.error("ERR full");
+        assert_eq!(reply.outcome(array), Outcome::Failed(ErrorKind::Other));
+        reply.finish_array(array, 2);
+        let element = reply.mark();
+        reply.error("MOVED 1 host:1");
+        assert_eq!(reply.outcome(array), Outcome::Done);
+        assert_eq!(reply.outcome(element), Outcome::Failed(ErrorKind::Redirect));
+        assert_eq!(reply.outcome(reply.mark()), Outcome::Done);
+        assert_eq!(reply.last_error(), b"MOVED 1 host:1");
+        reply.rewind(element);
+        reply.integer(-1);
+        assert_eq!((reply.outcome(element), reply.last_error()), (Outcome::Done, &b""[..]));
+    }
+
+    #[test]
     fn no_kind_of_output_grows_past_the_available_memory() {
         let kinds: [fn(&mut ReplyWriter<'_>); 8] = [
             |r| r.bulk(b"text"),
@@ -573,14 +616,18 @@ mod tests {
         ];
         for write in kinds {
             let mut out = b"+OK\r\n".to_vec();
-            let mut reply = ReplyWriter::new(&mut out, Protocol::Resp3).fallible(|bytes| bytes <= 1000);
+            let taken = Cell::new(out.capacity());
+            let memory = |bytes| taken.replace(taken.get() + bytes) + bytes <= 1000;
+            let mut reply = ReplyWriter::new(&mut out, Protocol::Resp3).metered(&memory, Purpose::ReadReply);
             let begin = reply.mark();
             (0..1000).for_each(|_| write(&mut reply));
             // Rewinding a later part must not hide that an earlier one is missing.
             reply.rewind(reply.mark());
-            assert!(reply.is_cut() && (750..=1000).contains(&reply.written()), "{}", reply.written());
+            assert!(reply.is_cut() && (490..=1000).contains(&reply.written()), "{}", reply.written());
+            assert!(reply.shortage(begin).is_some() && reply.shortage(reply.mark()).is_none());
             reply.refuse(begin);
-            assert!(!reply.is_cut());
+            assert!(!reply.is_cut() && reply.shortage(begin).is_none());
+            assert_eq!(reply.outcome(begin), Outcome::Failed(ErrorKind::TooLarge));
             assert_eq!(out, format!("+OK\r\n-{REPLY_TOO_LARGE}\r\n").as_bytes());
         }
     }

@@ -96,7 +96,7 @@ pub struct RequestMemory<'b, P: Process> {
     budget: &'b Budget<P>,
     demand: Demand,
     waiting_since: Option<Duration>,
-    /// The last one of this attempt.
+    /// The last one of this attempt that eviction has not removed.
     shortage: Option<Shortage>,
     /// Its growth in earlier time slices.
     earlier_growth: usize,
@@ -146,7 +146,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             return Ok(());
         }
         let shortage = Shortage { needed };
-        if budget.process_limit().is_some() && matches!(on_shortage, OnShortage::Retry | OnShortage::Evict) {
+        if on_shortage == OnShortage::Evict {
             self.shortage = Some(shortage);
         }
         Err(shortage)
@@ -288,32 +288,26 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         self.place = None;
     }
 
-    /// What the attempt has last been refused under `memory-limit`. The engine and the interpreter hear only yes or no.
-    pub fn take_shortage(&mut self) -> Option<Shortage> {
-        self.shortage.take()
-    }
-
-    /// Whether a write should fail before it begins, because a later attempt can have the bytes that it is going to need.
-    pub fn must_wait_for(&mut self, bytes: usize, thread: &mut impl Thread) -> bool {
+    /// Precedes a write that is going to need so many bytes. Fails only if a later attempt can have them.
+    pub fn announce(&mut self, bytes: usize, thread: &mut impl Thread) -> Result<(), Shortage> {
         // One that needs more frees memory as it goes, or overdraws the rest.
         let bytes = bytes.min(self.budget.share(Share::Request));
-        let Err(shortage) = self.reserve(bytes, OnShortage::Retry, thread) else { return false };
+        let Err(shortage) = self.reserve(bytes, OnShortage::Retry, thread) else { return Ok(()) };
         let is_worthwhile = !self.has_blocked_in_vain && self.next_demand(shortage, None).is_some();
-        self.shortage.take_if(|_| !is_worthwhile);
-        self.shortage.is_some()
+        if is_worthwhile { Err(shortage) } else { Ok(()) }
     }
 
-    /// Whether a script or transaction has been refused memory before its first write, and is going to run again.
-    pub fn must_restart(&self) -> bool {
-        !self.has_written && self.shortage.is_some_and(|shortage| self.next_demand(shortage, None).is_some())
+    /// What a script or transaction has been refused before its first write, if it is going to run again for that.
+    pub fn restart_cause(&self) -> Option<Shortage> {
+        self.shortage.filter(|&shortage| !self.has_written && self.next_demand(shortage, None).is_some())
     }
 
     /// After an attempt that has failed for a shortage and changed nothing: whether the request waits for its [`Demand`] and runs again.
     /// `cut_reply` is the length of the reply, if that is what could not grow.
-    pub fn plan_retry(&mut self, cut_reply: Option<usize>, now: Duration) -> bool {
-        let shortage = self.shortage.take().filter(|_| !self.has_written);
+    pub fn plan_retry(&mut self, shortage: Shortage, cut_reply: Option<usize>, now: Duration) -> bool {
+        self.shortage = None;
         let cut_reply = cut_reply.map(|len| CutReply { len, may_wait: !self.has_waited_enough(now) });
-        let Some(bytes) = shortage.and_then(|shortage| self.next_demand(shortage, cut_reply)) else {
+        let Some(bytes) = self.next_demand(shortage, cut_reply).filter(|_| !self.has_written) else {
             return false;
         };
         self.set_demand(Demand::Asked(bytes), now);
@@ -323,6 +317,8 @@ impl<'b, P: Process> RequestMemory<'b, P> {
     /// The whole need is still unknown, so the demand grows with each attempt. `None` if the request is too large.
     fn next_demand(&self, Shortage { needed }: Shortage, cut_reply: Option<CutReply>) -> Option<usize> {
         let budget = self.budget;
+        // Otherwise the system lacks the memory, and nothing is evicted for that.
+        budget.process_limit()?;
         let read_max = budget.share(Share::Read);
         let least = match self.demand {
             // Replies of unknown size would each evict for an attempt beside the leader, so they wait for its place.

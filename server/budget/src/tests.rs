@@ -240,18 +240,21 @@ impl Thread for Attempt<'_> {
 }
 
 impl Attempt<'_> {
-    /// Grows a buffer to `size` in the steps of a reply. Returns false if a step is refused.
-    fn grow(&mut self, memory: &mut RequestMemory<'_, Heap>, size: u64, on_shortage: OnShortage) -> bool {
+    /// Grows a buffer to `size` in the steps of a reply.
+    fn grow(
+        &mut self,
+        memory: &mut RequestMemory<'_, Heap>,
+        size: u64,
+        on_shortage: OnShortage,
+    ) -> Result<(), Shortage> {
         while self.growth < size {
             let more = (self.growth / 4).max(MIB).min(size - self.growth);
-            if memory.reserve(more.max(MIB) as usize, on_shortage, self).is_err() {
-                return false;
-            }
+            memory.reserve(more.max(MIB) as usize, on_shortage, self)?;
             self.model.replace(Account::Buffers, 0, more);
             self.model.allocate(more);
             self.growth += more;
         }
-        true
+        Ok(())
     }
 }
 
@@ -289,10 +292,10 @@ impl<'m> Read<'m> {
         }
         let mut attempt = Attempt { model: self.model, growth: 0 };
         self.memory.begin_attempt(&mut attempt);
-        if attempt.grow(&mut self.memory, self.size, OnShortage::Retry) {
+        let Err(shortage) = attempt.grow(&mut self.memory, self.size, OnShortage::Retry) else {
             return Admission::Run;
-        }
-        let retries = self.memory.plan_retry(Some(attempt.growth as usize), now);
+        };
+        let retries = self.memory.plan_retry(shortage, Some(attempt.growth as usize), now);
         if retries { Admission::Wait } else { Admission::Refuse }
     }
 }
@@ -301,7 +304,7 @@ impl<'m> Read<'m> {
 fn run_script(model: &Model, size: u64) -> bool {
     let mut memory = RequestMemory::new(model);
     memory.note_write();
-    Attempt { model, growth: 0 }.grow(&mut memory, size, OnShortage::Evict)
+    Attempt { model, growth: 0 }.grow(&mut memory, size, OnShortage::Evict).is_ok()
 }
 
 #[test]

@@ -11,7 +11,8 @@ pub(crate) mod waiting;
 pub(crate) mod watch;
 
 use nuthatch_proto::command_table::{DataCommand, Flags, KeyspaceCommand};
-use nuthatch_proto::resp::{Args, ReplyWriter};
+use nuthatch_proto::outcome::{ErrorKind, Outcome};
+use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
 
@@ -28,7 +29,7 @@ use crate::store::slot::{Gate, Place, SlotRef};
 use crate::store::touched::TouchedKey;
 
 impl Engine {
-    /// Answers a read of slots that do not exist, without allocating them. Returns whether it has.
+    /// Answers a read of slots that do not exist, without allocating them. `None` if it has not.
     #[inline(never)]
     fn read_absent(
         &self,
@@ -37,22 +38,20 @@ impl Engine {
         command: DataCommand,
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
-    ) -> bool {
-        let Some(first) = places.first().filter(|_| command.spec().flags.contains(Flags::READONLY)) else {
-            return false;
-        };
+    ) -> Option<Outcome> {
+        let first = places.first().filter(|_| command.spec().flags.contains(Flags::READONLY))?;
         let empty = places.iter().map(|&place| self.databases.stand_in(place));
-        let Some(empty) = empty.collect::<Option<SmallVec<[_; 4]>>>() else { return false };
+        let empty = empty.collect::<Option<SmallVec<[_; 4]>>>()?;
         let guards =
             places.iter().zip(&empty).map(|(&place, slot)| (place, SlotRef::fixed(slot).force_lock()));
         let guards = SmallVec::<[_; 4]>::from_iter(guards);
         if guards.iter().any(|(_, guard)| guard.gate == Gate::Shut) {
-            return false;
+            return None;
         }
         let mut slots = LockedSlots::many(self, first.db, guards);
-        together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
+        let outcome = together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
         slots.note_reads(cx);
-        true
+        Some(outcome)
     }
 
     /// The same where somebody attends to keys of the slots or follows all of them: what the command changes is worked
@@ -66,7 +65,7 @@ impl Engine {
         args: Args<'_>,
         places: &[Place],
         reply: &mut ReplyWriter<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<Outcome, Refused> {
         let locked = self.lock_with_destinations(db, places, cx.on_busy, self.all_but(cx.holder));
         let mut slots = locked.map_err(|conflict| cx.refuse(conflict))?;
         slots.check_gates(places)?;
@@ -75,14 +74,15 @@ impl Engine {
         }
         cx.touched.set_noting(slots.is_attended());
         // Who waits for a key has it in the same moment.
-        together(command, cx, reply, |cx, reply| {
-            answer_followed(command, cx, &mut slots, args, reply);
+        let outcome = together(command, cx, reply, |cx, reply| {
+            let outcome = answer_followed(command, cx, &mut slots, args, reply);
             cx.touched.set_noting(false);
             self.end_unit(cx);
             work_off(cx, &mut slots);
+            outcome
         });
         slots.note_reads(cx);
-        Ok(())
+        Ok(outcome)
     }
 
     /// Runs a command on keys. `slot` is that of its first key; the caller has checked the number of arguments against
@@ -95,17 +95,17 @@ impl Engine {
         args: Args<'_>,
         slot: Slot,
         reply: &mut ReplyWriter<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<Outcome, Refused> {
         let first = Place { db, slot };
-        let mut slots = match command::places(command, args, first, self) {
-            None if db > 0 && self.read_absent(cx, &[first], command, args, reply) => return Ok(()),
-            Some(places)
-                if db > 0
-                    && self.databases.existing(db).is_none()
-                    && self.read_absent(cx, &places, command, args, reply) =>
-            {
-                return Ok(());
-            }
+        let places = command::places(command, args, first, self);
+        if db > 0
+            && (places.is_none() || self.databases.existing(db).is_none())
+            && let Some(outcome) =
+                self.read_absent(cx, places.as_deref().unwrap_or(&[first]), command, args, reply)
+        {
+            return Ok(outcome);
+        }
+        let mut slots = match places {
             None => {
                 let Some(guard) = self.slot(first).lock(cx.on_busy, Respect::Nobody) else {
                     return Err(cx.refuse(Conflict(Cause::Slot(first))));
@@ -131,9 +131,9 @@ impl Engine {
                 slots
             }
         };
-        together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
+        let outcome = together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
         slots.note_reads(cx);
-        Ok(())
+        Ok(outcome)
     }
 
     /// Runs a command on a whole database, slot after slot. Slots whose gate is shut are passed over. One that
@@ -147,7 +147,7 @@ impl Engine {
         command: KeyspaceCommand,
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
-    ) {
+    ) -> Outcome {
         let start = reply.mark();
         let heard = propagation::changes(command) && self.is_followed();
         if heard {
@@ -172,10 +172,25 @@ impl Engine {
             cx.sink.done(ran.is_ok());
             self.end_unit(cx);
         }
-        if let Err(error) = ran {
-            reply.rewind(start);
-            reply.error(&error.to_string());
-        }
+        conclude(ran, start, reply)
+    }
+}
+
+/// Ends a command whose reply begins at `start`. An error replaces what it has written.
+#[inline]
+fn conclude(result: Handled, start: Mark, reply: &mut ReplyWriter<'_>) -> Outcome {
+    result.map_or_else(|error| fail(error, start, reply), |()| Outcome::Done)
+}
+
+#[cold]
+fn fail(error: CommandError, start: Mark, reply: &mut ReplyWriter<'_>) -> Outcome {
+    let text = error.to_string();
+    reply.rewind(start);
+    reply.error(&text);
+    if let CommandError::NoMemory(Some(needed)) = error {
+        Outcome::Short(needed)
+    } else {
+        Outcome::Failed(ErrorKind::of(text.as_bytes()))
     }
 }
 
@@ -185,17 +200,18 @@ fn together<'c>(
     command: DataCommand,
     cx: &mut Context<'c>,
     reply: &mut ReplyWriter<'_>,
-    work: impl FnOnce(&mut Context<'c>, &mut ReplyWriter<'_>),
-) {
+    work: impl FnOnce(&mut Context<'c>, &mut ReplyWriter<'_>) -> Outcome,
+) -> Outcome {
     let single = command::tells_once(command) && cx.on_reply.is_none();
     if !single {
         cx.sink.join();
     }
-    work(cx, reply);
+    let outcome = work(cx, reply);
     if !single {
         cx.on_reply.inspect(|observer| observer(reply));
         cx.sink.part();
     }
+    outcome
 }
 
 /// Runs a command under its locks; its error is its reply.
@@ -206,12 +222,9 @@ pub(crate) fn answer(
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
-) {
+) -> Outcome {
     let start = reply.mark();
-    if let Err(error) = command::run(command, cx, slots, args, reply) {
-        reply.rewind(start);
-        reply.error(&error.to_string());
-    }
+    conclude(command::run(command, cx, slots, args, reply), start, reply)
 }
 
 /// The same, heard of by who follows.
@@ -221,16 +234,17 @@ pub(crate) fn answer_followed(
     slots: &mut LockedSlots<'_>,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
-) {
+) -> Outcome {
     if !slots.is_followed() {
         return answer(command, cx, slots, args, reply);
     }
     if let Err(error) = preserve(slots, cx, command, args) {
-        return reply.error(&error.to_string());
+        return fail(error, reply.mark(), reply);
     }
     cx.sink.begin(slots.db(), Running::Data(command, args));
-    answer(command, cx, slots, args, reply);
+    let outcome = answer(command, cx, slots, args, reply);
     cx.sink.done(true);
+    outcome
 }
 
 /// Copies what a running snapshot still needs. Fails if the command should wait for the memory of those copies.

@@ -48,7 +48,7 @@ pub use execute::ahead::{Awaited, NewScore, Sought, Trail};
 pub use execute::propagation::{Unit, write_saved_key};
 pub use execute::reservation::Reservation;
 pub use execute::transaction::{Places, Transaction};
-pub use execute::waiting::Wait;
+pub use execute::waiting::{Attempt, Wait};
 pub use execute::watch::{TouchFlag, Watching};
 pub use format::foreign_search::ForeignSearch;
 pub use format::rdb::checksum::Crc64;

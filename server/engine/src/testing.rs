@@ -9,6 +9,7 @@ use std::sync::Mutex;
 
 use nuthatch_proto::command_table::{self, CommandSpec, DataCommand, Handler};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -34,6 +35,8 @@ pub(crate) struct Bench {
     /// Whether they are seen.
     pub(crate) sees_expired: bool,
     pub(crate) can_allocate: fn(usize) -> bool,
+    /// Of the last command.
+    pub(crate) outcome: Outcome,
     effects: Journal,
     notices: Journal,
 }
@@ -142,6 +145,7 @@ impl Bench {
             no_touch: false,
             sees_expired: false,
             can_allocate: |_| true,
+            outcome: Outcome::Done,
             effects: Journal::default(),
             notices: Journal::default(),
         }
@@ -171,16 +175,17 @@ impl Bench {
         cx.for_script = self.for_script;
         cx.no_touch = self.no_touch;
         cx.sees_expired = self.sees_expired;
-        cx.can_allocate = self.can_allocate;
+        cx.memory = &self.can_allocate;
         let spec = spec(args);
         match spec.handler {
             Handler::Keyspace(command) => {
-                self.engine.execute_keyspace(&mut cx, self.db, command, args, &mut reply);
+                self.outcome = self.engine.execute_keyspace(&mut cx, self.db, command, args, &mut reply);
             }
             Handler::Data(command) => {
                 let slot = first_slot(spec, args);
-                if let Err(refused) = self.engine.execute(&mut cx, self.db, command, args, slot, &mut reply) {
-                    return format!("-{refused}\r\n").into_bytes();
+                match self.engine.execute(&mut cx, self.db, command, args, slot, &mut reply) {
+                    Ok(outcome) => self.outcome = outcome,
+                    Err(refused) => return format!("-{refused}\r\n").into_bytes(),
                 }
             }
             Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Container => {

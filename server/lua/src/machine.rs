@@ -7,7 +7,7 @@
 //! `unsafe` because calls, arguments and results use Lua's C API, which costs a fraction of mlua's checked one. Lua raises errors with
 //! `longjmp`: no function here owns anything with a destructor, or a `RefCell` borrow, while it calls a part of the API that can raise.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::ptr;
 use std::rc::Rc;
@@ -21,6 +21,7 @@ use nuthatch_proto::resp::double::DoubleText;
 use nuthatch_proto::resp::{Args, Protocol};
 
 use crate::failure::KILLED;
+use crate::output::Meter;
 use crate::random::Random;
 use crate::stack::{self, Item, Names};
 
@@ -52,7 +53,7 @@ unsafe extern "C-unwind" {
 /// Asks the host before the heap grows.
 struct Growth {
     lua: Lua,
-    can_allocate: fn(usize) -> bool,
+    meter: Meter,
     /// The heap's limit, while a refusal has lowered it.
     limit: Cell<Option<usize>>,
 }
@@ -62,8 +63,8 @@ struct Growth {
 /// The pointer is to a [`Growth`].
 unsafe extern "C" fn on_growth(growth: *const c_void, bytes: usize) {
     // SAFETY: the caller says so.
-    let Growth { lua, can_allocate, limit } = unsafe { &*growth.cast() };
-    if !can_allocate(bytes) {
+    let Growth { lua, meter, limit } = unsafe { &*growth.cast() };
+    if !meter.0(bytes) {
         // Only mlua knows where an allocation may fail, so its limit does the refusing. The rest is for the error.
         limit.set(limit.get().or(lua.set_memory_limit(lua.used_memory() + BUFFER_KEPT).ok()));
     }
@@ -81,7 +82,6 @@ pub(crate) enum Request {
 }
 
 /// What a script and its host hand to each other.
-#[derive(Debug)]
 pub(crate) struct Exchange {
     pub(crate) args: RefCell<OwnedArgs>,
     pub(crate) reply: RefCell<Vec<u8>>,
@@ -93,7 +93,7 @@ pub(crate) struct Exchange {
     /// The most bytes that the arguments of one command may have.
     pub(crate) args_max: Cell<usize>,
     /// Asked before the arguments are copied.
-    can_allocate: Cell<fn(usize) -> bool>,
+    meter: OnceCell<Meter>,
     random: Random,
     yielder: Cell<*const Yielder<(), Request>>,
 }
@@ -107,7 +107,7 @@ impl Default for Exchange {
             is_permitted: Cell::new(None),
             is_killed: Cell::new(false),
             args_max: Cell::new(0),
-            can_allocate: Cell::new(|_| true),
+            meter: OnceCell::new(),
             random: Random::default(),
             yielder: Cell::new(ptr::null()),
         }
@@ -205,13 +205,13 @@ impl Machine {
         })
     }
 
-    /// Has `can_allocate` asked before the heap grows beyond its present size, and forgets its last refusal.
+    /// Has `reserve` asked before the heap grows beyond its present size, and forgets its last refusal.
     #[inline]
-    pub(crate) fn meter_growth(&mut self, can_allocate: fn(usize) -> bool) {
+    pub(crate) fn meter_growth(&mut self, reserve: impl Fn(usize) -> bool + 'static) {
         let growth = self.growth.get_or_insert_with(|| {
-            self.exchange.can_allocate.set(can_allocate);
-            self.lua.set_app_data(crate::output::Meter(can_allocate));
-            Rc::new(Growth { lua: self.lua.clone(), can_allocate, limit: Cell::new(None) })
+            let meter = self.exchange.meter.get_or_init(|| Meter(Rc::new(reserve)));
+            self.lua.set_app_data(meter.clone());
+            Rc::new(Growth { lua: self.lua.clone(), meter: meter.clone(), limit: Cell::new(None) })
         });
         if let Some(limit) = growth.limit.take() {
             self.lua.set_memory_limit(limit).ok();
@@ -506,7 +506,7 @@ unsafe fn read_command(state: *mut lua_State, exchange: &Exchange) -> Result<(),
                     left =
                         left.checked_sub(bytes.len()).ok_or("ERR the arguments of a command are too long")?;
                     if left < admitted_down_to {
-                        if !exchange.can_allocate.get()(bytes.len() + ARGS_STEP) {
+                        if exchange.meter.get().is_some_and(|meter| !meter.0(bytes.len() + ARGS_STEP)) {
                             return Err("OOM the arguments of a command do not fit in memory");
                         }
                         admitted_down_to = left.saturating_sub(ARGS_STEP);

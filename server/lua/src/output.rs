@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::ffi::c_void;
 use std::ops::Range;
+use std::rc::Rc;
 
 use mlua::{Error, Lua, Result, Table};
 
@@ -25,7 +26,8 @@ pub(super) const NO_MEMORY: &str = "not enough memory";
 pub(super) struct HeapLimit(pub(super) usize);
 
 /// What is asked before the heap or a buffer grows, kept in the same way.
-pub(super) struct Meter(pub(super) fn(usize) -> bool);
+#[derive(Clone)]
+pub(super) struct Meter(pub(super) Rc<dyn Fn(usize) -> bool>);
 
 pub(super) fn len_max(lua: &Lua) -> usize {
     lua.app_data_ref::<HeapLimit>().map_or(LEN_MAX, |limit| limit.0.min(LEN_MAX))

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use nuthatch_proto::memory::Purpose;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
@@ -98,7 +99,9 @@ impl Bench {
         let words: OwnedArgs = words.iter().collect();
         let (keys, args) = (words.as_args().take(keys), words.as_args().skip(keys));
         let mut out = Vec::new();
-        let mut reply = ReplyWriter::new(&mut out, self.protocol).fallible(|bytes| bytes < 64 << 20);
+        let taken = std::cell::Cell::new(0);
+        let memory = |bytes| taken.replace(taken.get() + bytes) + bytes < 64 << 20;
+        let mut reply = ReplyWriter::new(&mut out, self.protocol).metered(&memory, Purpose::AtomicReply);
         let mut host = Words::default();
         let mut outcome = vm.run(Invocation { script, keys, args }, &mut host, &mut reply);
         while outcome == Outcome::Suspended {

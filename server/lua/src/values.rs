@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::ffi::c_int;
 
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 
 use crate::failure::Failure;
@@ -36,7 +37,7 @@ pub(crate) fn to_reply(
     let (begin, end) = (reply.mark(), reply.written() + REPLY_MAX);
     Writer { protocol, reply, end, repeats: None }.value(value, 0)?;
     Ok(
-        matches!(value, Item::Table(table) if reply.since(begin).starts_with(b"-") && Failure::is_counted(table)),
+        matches!(value, Item::Table(table) if reply.outcome(begin) != Outcome::Done && Failure::is_counted(table)),
     )
 }
 

@@ -177,10 +177,10 @@ impl Vm {
         self.memory()
     }
 
-    /// Has a function asked before the heap grows, always the same one. To be called before each run, and before [`Self::set_limit`].
+    /// Has the request's memory asked before the heap grows, always by the same function. To be called before each run, and before [`Self::set_limit`].
     #[inline]
-    pub fn meter_growth(&mut self, can_allocate: fn(usize) -> bool) {
-        self.machine.meter_growth(can_allocate);
+    pub fn meter_growth(&mut self, reserve: impl Fn(usize) -> bool + 'static) {
+        self.machine.meter_growth(reserve);
     }
 
     /// Limits the heap to so many bytes.

@@ -334,7 +334,7 @@ fn change(change: Change, call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow 
 }
 
 fn defer_change(change: Change, session: &Session) -> Flow {
-    session.finish(Rules::Work, async move |TaskCall { node, session, args, mut reply, .. }| {
+    session.finish(Rules::Work, async move |TaskCall { node, session, args, reply, .. }| {
         let Some(handle) = &node.cluster else {
             reply.error(NO_CLUSTER);
             return Flow::Done;
@@ -344,7 +344,7 @@ fn defer_change(change: Change, session: &Session) -> Flow {
             reply.ok();
         } else {
             let report = &node.engine.report(OnBusy::Wait);
-            cluster::change(change, cluster::Call { handle, node, args, db: session.db, report }, &mut reply)
+            cluster::change(change, cluster::Call { handle, node, args, db: session.db, report }, reply)
                 .await;
         }
         Flow::Done

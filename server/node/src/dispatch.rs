@@ -11,6 +11,7 @@ pub(crate) mod gather;
 pub(crate) mod intake;
 mod job;
 pub(crate) mod ledger;
+mod meter;
 mod refusal;
 mod runner;
 mod scheduler;

@@ -290,7 +290,7 @@ fn write_page(request: &Request, page: &Page, hits: &mut Hits, reply: &mut Reply
                 reply.map(width + 1);
             }
             label("id", reply);
-            reply.bulk(key);
+            reply.key(key);
             if let Some(column) = page.score {
                 label("score", reply);
                 reply.double(record.values[column].number().unwrap_or(0.0));
@@ -351,7 +351,7 @@ pub(crate) fn write_envelope(
     reply.array(0);
 }
 
-/// Ends a row with the columns that have a name and a value, and then the document's other fields.
+/// Ends a row with the columns that have a name and a value, and then the document's other fields. Any value may name a key.
 pub(crate) fn write_fields<'a>(
     names: impl Iterator<Item = Option<&'a [u8]>>,
     record: &Record,
@@ -364,11 +364,11 @@ pub(crate) fn write_fields<'a>(
     reply.map(columns.len() + others.clone().count());
     for (name, value) in &columns {
         reply.bulk(name);
-        reply.bulk(value);
+        reply.key(value);
     }
     for (name, value) in others {
         reply.bulk(name);
-        reply.bulk(value);
+        reply.key(value);
     }
     end_row(reply);
 }

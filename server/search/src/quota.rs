@@ -21,10 +21,6 @@ impl Quota<'_> {
             return Err(Error::TooLarge);
         }
         // The reply is a second copy.
-        if self.timer.reserve(self.beside + 2 * bytes, self.limits.can_allocate) {
-            Ok(())
-        } else {
-            Err(Error::NoMemory)
-        }
+        if self.timer.reserve(self.beside + 2 * bytes) { Ok(()) } else { Err(Error::NoMemory) }
     }
 }

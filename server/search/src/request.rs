@@ -27,8 +27,6 @@ pub struct Limits {
     pub timeout: Duration,
     /// The memory of its result.
     pub bytes: usize,
-    /// Whether the server has so many bytes to spare.
-    pub can_allocate: fn(usize) -> bool,
 }
 
 /// A valid `FT.SEARCH` or `FT.AGGREGATE`.

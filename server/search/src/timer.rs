@@ -38,8 +38,6 @@ pub struct Timer<'a> {
     next_reading: Cell<usize>,
     has_timed_out: Cell<bool>,
     reserve: Option<&'a dyn Fn(usize) -> bool>,
-    /// The memory that this step has been granted. Asking is slow, so it asks for more than it needs.
-    granted: Cell<usize>,
 }
 
 impl<'a> Timer<'a> {
@@ -54,25 +52,18 @@ impl<'a> Timer<'a> {
             next_reading: Cell::new(WORK_PER_READING),
             has_timed_out: Cell::new(false),
             reserve: None,
-            granted: Cell::new(0),
         }
     }
 
-    /// Replaces [`Limits::can_allocate`](crate::Limits::can_allocate). `reserve` gets the request's whole need.
+    /// Has `reserve` asked before a result grows, for the request's whole need.
     #[must_use]
     pub fn reserving(self, reserve: &'a dyn Fn(usize) -> bool) -> Self {
         Self { reserve: Some(reserve), ..self }
     }
 
     #[inline]
-    pub(crate) fn reserve(&self, bytes: usize, can_allocate: fn(usize) -> bool) -> bool {
-        if let Some(reserve) = self.reserve {
-            return reserve(bytes);
-        }
-        if bytes > self.granted.get() && can_allocate(bytes + bytes / 2) {
-            self.granted.set(bytes + bytes / 8);
-        }
-        bytes <= self.granted.get()
+    pub(crate) fn reserve(&self, bytes: usize) -> bool {
+        self.reserve.is_none_or(|reserve| reserve(bytes))
     }
 
     /// The work of this step so far.

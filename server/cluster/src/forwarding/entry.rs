@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use nuthatch_proto::ids::{Epoch, NodeId};
+use nuthatch_proto::outcome::ErrorKind;
 
 pub use self::blocking::{Caller, Drain, Input, Waits};
 pub use self::channel::{Channel, Outcome};
@@ -48,11 +49,9 @@ use super::control::SubscriptionKind;
 use super::receipts::Floor;
 use crate::replication::timing::Time;
 
-/// The codes of errors which mean that a request has had no effect, and belongs elsewhere or later.
-pub const REFUSALS: [&[u8]; 4] = [b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN "];
-
+/// Whether the request has had no effect, and belongs elsewhere or later.
 pub fn is_refusal(reply: &[u8]) -> bool {
-    reply.strip_prefix(b"-").is_some_and(|error| REFUSALS.iter().any(|code| error.starts_with(code)))
+    reply.strip_prefix(b"-").is_some_and(|error| ErrorKind::of(error) == ErrorKind::Redirect)
 }
 
 pub fn is_uncertain(reply: &[u8]) -> bool {

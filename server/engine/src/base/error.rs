@@ -63,6 +63,9 @@ pub enum CommandError {
     NoExtent(String),
     #[error("ERR Unknown PFDEBUG subcommand '{0}'")]
     UnknownPfDebug(String),
+    /// With the bytes that the request would have taken in all, if it may run again.
+    #[error("OOM command needs more memory than is available to the server")]
+    NoMemory(Option<usize>),
     /// A text that only one command has.
     #[error("{0}")]
     Other(&'static str),

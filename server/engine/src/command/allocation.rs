@@ -1,7 +1,9 @@
 //! Admission of allocations that can be far larger than the request that causes them.
 //!
-//! A failed allocation aborts the process, so such a command asks [`Context::can_allocate`] before it changes anything.
+//! A failed allocation aborts the process, so such a command asks [`Context::memory`] before it changes anything.
 //! Replies are bounded by their writer instead.
+
+use nuthatch_proto::memory::Purpose;
 
 use super::{CommandError, Handled};
 use crate::engine::locked::StringMut;
@@ -17,8 +19,7 @@ pub(super) const PER_ELEMENT: usize = 64;
 /// What a reply takes for an element beside its packed bytes.
 pub(super) const PER_REPLY_ELEMENT: usize = 16;
 
-pub(super) const NO_MEMORY: CommandError =
-    CommandError::Other("OOM command needs more memory than is available to the server");
+pub(super) const NO_MEMORY: CommandError = CommandError::NoMemory(None);
 
 /// Refuses the command unless `bytes` fit twice: results are copied into a reply or the replication log.
 #[inline]
@@ -31,13 +32,12 @@ pub(super) fn admit(cx: &Context<'_>, bytes: usize) -> Handled {
         // A command from the primary has already run there.
         return announce(cx, needed, || needed);
     }
-    if (cx.can_allocate)(needed) { Ok(()) } else { Err(shortage(cx)) }
+    cx.memory.reserve(needed, Purpose::Result).map_err(shortage)
 }
 
 #[cold]
-fn shortage(cx: &Context<'_>) -> CommandError {
-    cx.lacks_memory.set(true);
-    NO_MEMORY
+fn shortage(needed: usize) -> CommandError {
+    CommandError::NoMemory(Some(needed))
 }
 
 /// The same for a string that is about to be written up to `len`.
@@ -49,7 +49,7 @@ pub(super) fn admit_growth(cx: &Context<'_>, string: &StringMut<'_>, len: usize)
 /// Precedes a write that will need up to `most` bytes, and is not refused for them. It fails only if the caller will run it again.
 #[inline]
 pub(crate) fn announce(cx: &Context<'_>, most: usize, exact: impl Fn() -> usize) -> Handled {
-    if most >= LARGE && cx.sink.must_wait_for(most, &exact) { Err(shortage(cx)) } else { Ok(()) }
+    if most < LARGE { Ok(()) } else { cx.memory.announce(most, &exact).map_err(shortage) }
 }
 
 /// How often a popped member is copied: into the reply, and into a record if anybody reads those.
@@ -82,6 +82,8 @@ impl Meter {
 
 #[cfg(test)]
 mod tests {
+    use nuthatch_proto::outcome::Outcome;
+
     use super::*;
     use crate::testing::Bench;
 
@@ -126,6 +128,7 @@ mod tests {
             "GEOSEARCHSTORE new places FROMLONLAT 1 1 BYRADIUS 1 km",
         ] {
             bench.check(command, &format!("-{NO_MEMORY}"));
+            assert!(matches!(bench.outcome, Outcome::Short(needed) if needed > 3 << 20), "{command}");
             assert!(bench.effects().is_empty(), "{command}");
         }
         bench.check_all(&[("SETRANGE big 1000000 x", ":2000000"), ("SETBIT big 15000000 1", ":0")]);
@@ -142,6 +145,7 @@ mod tests {
         let restore = [b"RESTORE".as_slice(), b"new", b"0", payload];
         bench.can_allocate = |bytes| bytes <= 3 << 20;
         assert_eq!(bench.run_words(&restore), format!("-{NO_MEMORY}"));
+        assert!(matches!(bench.outcome, Outcome::Short(_)));
         bench.can_allocate = |bytes| bytes <= 6 << 20;
         assert_eq!(bench.run_words(&restore), "+OK");
     }

@@ -200,16 +200,11 @@ pub(crate) fn meet(
     slots: &mut LockedSlots<'_>,
     keys: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) {
-    let start = reply.mark();
-    match demand.take(cx, slots, keys.iter().copied(), reply) {
-        Ok(true) => {}
-        Ok(false) => demand.reply_in_vain(reply),
-        Err(error) => {
-            reply.rewind(start);
-            reply.error(&error.to_string());
-        }
+) -> Handled {
+    if !demand.take(cx, slots, keys.iter().copied(), reply)? {
+        demand.reply_in_vain(reply);
     }
+    Ok(())
 }
 
 #[cfg(test)]

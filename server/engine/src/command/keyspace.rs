@@ -23,7 +23,6 @@ use crate::store::entry::{Entry, ValueRef};
 use crate::store::mark::{Cause, Conflict, OnBusy};
 use crate::store::slot::{Gate, Place};
 use crate::store::table::CURSOR_BITS;
-use crate::value::Item;
 
 /// As many keys as are counted and listed at one moment, and so many slots.
 const FEW: usize = 10_000;
@@ -135,7 +134,7 @@ impl KeysProgress {
         };
         self.cursor.read(engine, data.as_deref().filter(|data| data.gate == Gate::Open), |entry| {
             if alive(entry, cx) && glob::matches(pattern, entry.key(), Case::Sensitive) {
-                reply.bulk(entry.key());
+                reply.key(entry.key());
                 self.found += 1;
             }
         });
@@ -164,7 +163,7 @@ pub(crate) fn randomkey(
     for slot in drawn.chain(engine.occupied(db, 0)) {
         let Some(mut guard) = report.open_slot(db, slot) else { continue };
         if let Some(entry) = guard.random(dice, |entry| alive(entry, cx)) {
-            reply.bulk(entry.key());
+            reply.key(entry.key());
             return Ok(());
         }
         let dead: Vec<_> = guard.iter().map(|entry| entry.key().to_vec()).collect();
@@ -233,7 +232,7 @@ pub(super) fn scan_slot(
             if !alive(entry, cx) {
                 dead.push(entry.key().to_vec());
             } else if page.admits(entry.key()) && of_kind(entry) {
-                page.write(Item::Bytes(entry.key()));
+                page.key(entry.key());
             }
         });
         report.engine.expire_seen(cx, place, &mut slot, &dead);

@@ -9,7 +9,7 @@ use std::cell::{Cell, RefCell};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
-use super::allocation::{Meter, NO_MEMORY, admit};
+use super::allocation::{Meter, admit};
 use super::deadline::{expire_now, has_passed};
 use super::{CommandError, Handled, args};
 use crate::base::notice::Classes;
@@ -91,12 +91,12 @@ pub(super) fn restore(
     }
     let ttl = u64::try_from(args::integer(args.at(2))?).map_err(|_| BAD_TTL)?;
     admit(cx, args.at(3).len())?;
-    let (meter, is_refused) = (RefCell::new(Meter::default()), Cell::new(false));
-    let expand = |bytes| meter.borrow_mut().add(cx, bytes).inspect_err(|_| is_refused.set(true)).is_ok();
+    let meter = RefCell::new(Meter::default());
+    let refusal = Cell::new(None);
+    let expand = |bytes| meter.borrow_mut().add(cx, bytes).map_err(|error| refusal.set(Some(error))).is_ok();
     let value = rdb::restore_within(args.at(3), &slots.limits(), &expand).map_err(|bad| match bad {
-        BadPayload::Format if is_refused.get() => NO_MEMORY,
         BadPayload::Footer => BAD_FOOTER,
-        BadPayload::Format => BAD_FORMAT,
+        BadPayload::Format => refusal.take().unwrap_or(BAD_FORMAT),
         BadPayload::Unsupported(what) => CommandError::Worded(format!(
             "{BAD_FORMAT}: the payload for key '{}' holds {what}, which is not supported",
             rdb::printable(key)

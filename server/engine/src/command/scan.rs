@@ -159,6 +159,12 @@ impl<'a, 'w> Page<'a, 'w> {
         admitted
     }
 
+    /// Writes a key that was admitted.
+    pub(super) fn key(&mut self, key: &[u8]) {
+        self.reply.key(key);
+        self.written += 1;
+    }
+
     /// Writes a part of an element that was admitted.
     pub(super) fn write(&mut self, part: Item<'_>) {
         elements::bulk(self.reply, part);

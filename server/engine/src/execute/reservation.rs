@@ -287,7 +287,7 @@ mod tests {
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let ran =
             engine.execute(&mut cx, 0, DataCommand::Set, args.as_args(), Slot::of_key(b"a"), &mut reply);
-        assert_eq!(ran, Ok(()));
+        assert_eq!(ran, Ok(nuthatch_proto::outcome::Outcome::Done));
         drop(cx);
         assert!(!end(&mut bench, &mut script), "nothing waits");
         bench.check("MGET a b", "[3 2]");

@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
@@ -142,12 +143,13 @@ impl Transaction<'_> {
         command: DataCommand,
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
-    ) {
+    ) -> Outcome {
         self.slots.select(db);
         cx.touched.set_noting(self.slots.is_attended());
-        super::answer_followed(command, cx, &mut self.slots, args, reply);
+        let outcome = super::answer_followed(command, cx, &mut self.slots, args, reply);
         cx.touched.set_noting(false);
         cx.touched.append_to(&mut self.held);
+        outcome
     }
 }
 

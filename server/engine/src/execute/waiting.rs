@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::memory::Purpose;
+use nuthatch_proto::outcome::Outcome as CommandOutcome;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 use smallvec::{SmallVec, smallvec};
@@ -64,6 +66,14 @@ impl Wait {
     pub fn deadline(&self) -> Option<Timestamp> {
         self.deadline
     }
+}
+
+/// What has become of a command that may have to wait.
+pub enum Attempt {
+    /// Its reply is written.
+    Answered(CommandOutcome),
+    /// Nothing is written, and the mailbox hears of the end.
+    Waiting(Wait),
 }
 
 impl Engine {
@@ -201,8 +211,7 @@ impl Engine {
         }
     }
 
-    /// Runs a command that may have to wait. `None` if it did not: then its reply is written. Otherwise nothing is
-    /// written, and the mailbox hears of the end.
+    /// Runs a command that may have to wait.
     pub fn execute_or_wait(
         &self,
         cx: &mut Context<'_>,
@@ -210,7 +219,7 @@ impl Engine {
         (command, args, slot): (DataCommand, Args<'_>, Slot),
         mailbox: Arc<dyn Mailbox>,
         reply: &mut ReplyWriter<'_>,
-    ) -> Result<Option<Wait>, Refused> {
+    ) -> Result<Attempt, Refused> {
         let first = Place { db, slot };
         let places = command::places(command, args, first, self).unwrap_or_else(|| smallvec![first]);
         let locked = self.lock_with_destinations(db, &places, cx.on_busy, self.all_but(cx.holder));
@@ -221,17 +230,13 @@ impl Engine {
         cx.touched.set_noting(slots.is_attended());
         if slots.is_followed() {
             if let Err(error) = super::preserve(&slots, cx, command, args) {
-                reply.error(&error.to_string());
-                return Ok(None);
+                return Ok(Attempt::Answered(super::fail(error, start, reply)));
             }
             cx.sink.begin(db, Running::Data(command, args));
         }
         cx.sink.join();
         let tried = command::attempt(command, mailbox.resumed_rank().is_some(), cx, &mut slots, args, reply);
-        if let Err(error) = &tried {
-            reply.rewind(start);
-            reply.error(&error.to_string());
-        }
+        let tried = tried.map_err(|error| super::fail(error, start, reply));
         cx.on_reply.inspect(|observer| observer(reply));
         cx.sink.part();
         slots.note_reads(cx);
@@ -240,12 +245,14 @@ impl Engine {
             cx.sink.end();
         }
         cx.touched.set_noting(false);
-        match tried {
-            Ok(None) => super::settle(cx, &mut slots),
-            Ok(Some(request)) => return Ok(Some(self.enter(request, &mut slots, reply.protocol(), mailbox))),
-            Err(_) => {}
-        }
-        Ok(None)
+        Ok(match tried {
+            Ok(None) => {
+                super::settle(cx, &mut slots);
+                Attempt::Answered(CommandOutcome::Done)
+            }
+            Ok(Some(request)) => Attempt::Waiting(self.enter(request, &mut slots, reply.protocol(), mailbox)),
+            Err(outcome) => Attempt::Answered(outcome),
+        })
     }
 }
 
@@ -322,18 +329,21 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys
     if waiter.writes() {
         cx.sink.begin(slots.db(), Running::Serving);
     }
-    let mut reply = ReplyWriter::new(&mut out, waiter.protocol).fallible(cx.can_allocate);
+    let purpose = if waiter.writes() { Purpose::WriteReply } else { Purpose::ReadReply };
+    let mut reply = ReplyWriter::new(&mut out, waiter.protocol).metered(cx.memory, purpose);
     let begin = reply.mark();
     // After a transaction or a script, nothing else keeps the effects of BLMOVE or XREADGROUP together.
     cx.sink.join();
     let attempt = waiter.mailbox.attempt().filter(|_| waiter.writes());
     attempt.inspect(|&attempt| cx.sink.begin_serving(attempt));
-    command::meet(&waiter.demand, cx, slots, keys, &mut reply);
+    let met = command::meet(&waiter.demand, cx, slots, keys, &mut reply);
+    let outcome = super::conclude(met, begin, &mut reply);
     // The client has changed nothing then. It runs its command again, and waits for the memory by itself.
-    let lacks_memory = cx.take_shortage() || (reply.is_cut() && !waiter.writes());
+    let lacks_memory = matches!(outcome, CommandOutcome::Short(_)) || (reply.is_cut() && !waiter.writes());
     if reply.is_cut() {
         reply.refuse(begin);
     }
+    let error = (reply.outcome(begin) != CommandOutcome::Done).then(|| reply.last_error().to_vec());
     attempt.inspect(|_| cx.sink.end_serving(&out));
     cx.sink.part();
     if waiter.writes() {
@@ -342,7 +352,11 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys
             cx.sink.end();
         }
     }
-    waiter.mailbox.deliver(if lacks_memory { Outcome::Moved } else { Outcome::Reply(out) });
+    waiter.mailbox.deliver(if lacks_memory {
+        Outcome::Moved
+    } else {
+        error.map_or(Outcome::Reply(out), Outcome::Error)
+    });
 }
 
 #[cfg(test)]

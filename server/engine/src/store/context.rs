@@ -3,9 +3,10 @@
 //! The engine reads no clock and rolls no dice. Each data thread owns one set of counters and one generator and lends
 //! them for the length of a batch, so that no counter is shared on the way of a command.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::memory::Memory;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
@@ -42,8 +43,8 @@ pub struct Context<'a> {
     /// Whether a key is there for as long as it was not deleted, whatever its deadline: the command comes from the server
     /// that is followed, for which it was there.
     pub sees_expired: bool,
-    /// Whether the process can afford so many more bytes. Asked before a large allocation whose size a client chooses.
-    pub can_allocate: fn(usize) -> bool,
+    /// The request's memory. Asked before a large allocation whose size a client chooses.
+    pub memory: &'a dyn Memory,
     /// The buffer that the command's arguments lie in, if the store may keep it instead of copying a value.
     pub request: Option<&'a SharedRequest>,
     /// Whether to call [`EffectSink::note_read`].
@@ -59,8 +60,6 @@ pub struct Context<'a> {
     /// Whose reserved slots the commands may use.
     pub(crate) holder: Holder,
     pub(crate) conflict: Option<Conflict>,
-    /// The last command has failed before its first write, because [`Self::can_allocate`] refused.
-    pub(crate) lacks_memory: Cell<bool>,
     pub(crate) on_busy: OnBusy,
 }
 
@@ -80,7 +79,7 @@ impl<'a> Context<'a> {
             keep_expired: false,
             for_script: false,
             sees_expired: false,
-            can_allocate: |_| true,
+            memory: &|_| true,
             request: None,
             reports_reads: false,
             on_reply: None,
@@ -89,7 +88,6 @@ impl<'a> Context<'a> {
             held_back: None,
             holder: Holder::NONE,
             conflict: None,
-            lacks_memory: Cell::new(false),
             on_busy: OnBusy::Wait,
         }
     }
@@ -106,12 +104,6 @@ impl<'a> Context<'a> {
     pub fn hold_back(&mut self, held: Option<&'a HeldBack>) {
         self.held_back = held;
         self.holder = held.map_or(Holder::NONE, |held| held.holder);
-    }
-
-    /// Whether the last command has failed for lack of memory, and changed nothing. It can run again.
-    #[inline]
-    pub fn take_shortage(&self) -> bool {
-        self.lacks_memory.take()
     }
 
     #[inline]

@@ -355,12 +355,6 @@ pub trait EffectSink: Sync {
         self.listens()
     }
 
-    /// Whether a command should fail before its first write, and run again once the memory is free that it will need afterwards.
-    /// That is at most `most` bytes. Finding the `exact` number may take a pass over the elements.
-    fn must_wait_for(&self, _most: usize, _exact: &dyn Fn() -> usize) -> bool {
-        false
-    }
-
     /// Effects from now on belong together, until [`Self::part`]: a copy is to have all of them or none. Both are called under
     /// the locks of the slots that they are of, and may be called while the same is so already.
     fn join(&self) {}

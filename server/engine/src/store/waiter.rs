@@ -16,6 +16,8 @@ use crate::value::{Extreme, Kind};
 pub enum Outcome {
     /// With this reply.
     Reply(Vec<u8>),
+    /// Its command was served, and has failed with this text.
+    Error(Vec<u8>),
     /// Its time was up.
     TimedOut,
     /// Somebody ended it with an error (CLIENT UNBLOCK).

@@ -9,6 +9,7 @@ mod manifest;
 use std::io::{self, BufRead};
 
 use nuthatch_proto::command_table::{self, Flags, Handler};
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
@@ -161,20 +162,19 @@ impl Replayer<'_> {
         self.engine.pause_loading();
         self.reply.clear();
         let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
-        match handler {
-            Some(Handler::Data(command)) => {
-                self.engine
-                    .execute(cx, self.db, command, args, slot, reply)
-                    .map_err(|refused| refused.to_string())?;
-            }
+        let outcome = match handler {
+            Some(Handler::Data(command)) => self
+                .engine
+                .execute(cx, self.db, command, args, slot, reply)
+                .map_err(|refused| refused.to_string())?,
             Some(Handler::Keyspace(command)) => {
                 self.engine.execute_keyspace(cx, self.db, command, args, reply)
             }
             _ => {
                 return Err("unsupported command".to_owned());
             }
-        }
-        self.reply.strip_prefix(b"-").map_or(Ok(()), |error| Err(printable(error.trim_ascii_end())))
+        };
+        if outcome == Outcome::Done { Ok(()) } else { Err(printable(reply.last_error())) }
     }
 }
 

@@ -6,6 +6,7 @@
 
 use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::memory::Purpose;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -42,7 +43,7 @@ impl Engine {
         let Ok(Some(mut transaction)) = self.begin(cx, &places, None) else { return true };
         let bytes = transaction.memory_bytes(cx, db, key);
         transaction.end(cx);
-        (cx.can_allocate)(bytes.saturating_mul(3))
+        cx.memory.reserve(bytes.saturating_mul(3), Purpose::Result).is_ok()
     }
 
     /// Copies a key that is in that slot; `None` if it is not there.

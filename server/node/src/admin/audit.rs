@@ -2,6 +2,7 @@
 
 use nuthatch_acl::{Denial, full_name};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
+use nuthatch_proto::outcome::Outcome as CommandOutcome;
 use nuthatch_proto::resp::Args;
 
 use super::{client, text};
@@ -27,7 +28,7 @@ pub(crate) fn command(
     spec: &CommandSpec,
     args: Args<'_>,
     flow: Flow,
-    reply: &[u8],
+    outcome: CommandOutcome,
 ) {
     if node.users.audit.is_none() || !is_administrative(spec) {
         return;
@@ -35,7 +36,7 @@ pub(crate) fn command(
     let outcome = match flow {
         Flow::Retry => return,
         Flow::Pending | Flow::Suspended => Outcome::Started,
-        Flow::Done | Flow::Close if reply.starts_with(b"-") => Outcome::Error,
+        Flow::Done | Flow::Close if outcome != CommandOutcome::Done => Outcome::Error,
         Flow::Done | Flow::Close => Outcome::Ok,
     };
     let name = full_name(spec);

@@ -87,8 +87,8 @@ pub(super) fn run(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     match (name.as_slice(), args.len()) {
         (b"sleep", 3) if call.session.executing => sleep_here(args, reply),
         (b"sleep", 3) => {
-            return call.session.finish(Rules::Work, async |mut call| {
-                sleep(&call.node.engine, call.args, &mut call.reply).await;
+            return call.session.finish(Rules::Work, async |call| {
+                sleep(&call.node.engine, call.args, call.reply).await;
                 Flow::Done
             });
         }
@@ -211,7 +211,7 @@ fn run_on_key(
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
     let slot = Slot::of_key(key);
     match call.node.engine.execute(&mut cx, call.session.db, command, args.as_args(), slot, &mut reply) {
-        Ok(()) => out,
+        Ok(_) => out,
         Err(_) => Vec::new(),
     }
 }

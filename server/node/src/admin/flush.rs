@@ -78,7 +78,7 @@ pub(crate) fn drops_cluster_indexes(command: KeyspaceCommand, node: &Node, sessi
 
 /// Has a flush answered once its indexes are dropped and its memory is free.
 pub(crate) fn defer(session: &Session) -> Flow {
-    session.finish(Rules::Write, async |mut call| {
+    session.finish(Rules::Write, async |call| {
         let dropped = drop_cluster_indexes(call.node, call.session, call.args).await;
         wait(&call.node.engine, &call.node.freeing).await;
         match dropped {

@@ -44,8 +44,8 @@ pub(super) fn edit(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         answer(&edit, Ok(()), reply);
         return Flow::Done;
     }
-    call.session.finish(Rules::Work, async |mut call| {
-        edit_in_cluster(call.node, call.args, &mut call.reply).await;
+    call.session.finish(Rules::Work, async |call| {
+        edit_in_cluster(call.node, call.args, call.reply).await;
         Flow::Done
     })
 }

@@ -14,8 +14,8 @@ use crate::state::role::Primary;
 use crate::state::session::Session;
 
 pub(super) fn begin_task(session: &Session) -> Flow {
-    session.finish(Rules::Work, async |mut call| {
-        import(call.node, call.args, &mut call.reply).await;
+    session.finish(Rules::Work, async |call| {
+        import(call.node, call.args, call.reply).await;
         Flow::Done
     })
 }

@@ -127,8 +127,8 @@ pub(super) fn purge(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         reply.ok();
         return Flow::Done;
     }
-    call.session.finish(Rules::Untimed, async |mut call| {
-        purged(&call.node.freeing, &mut call.reply).await;
+    call.session.finish(Rules::Untimed, async |call| {
+        purged(&call.node.freeing, call.reply).await;
         Flow::Done
     })
 }
@@ -146,7 +146,7 @@ async fn purged(freeing: &Freeing, reply: &mut ReplyWriter<'_>) {
 
 pub(super) fn insight(call: &Call<'_>) -> Flow {
     let with_groups = call.session.auth.restrictions().is_none_or(|login| login.user.may_read_all_keys());
-    call.session.finish(Rules::Untimed, async move |mut call| {
+    call.session.finish(Rules::Untimed, async move |call| {
         let report = insight::gather(call.node, with_groups).await;
         call.reply.bulk(report.to_string().as_bytes());
         Flow::Done

@@ -24,8 +24,8 @@ const BUSY: &str = "ERR Background save already in progress";
 
 pub(super) fn save(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     if call.node.persistence.claim() {
-        return call.session.finish(Rules::Save, async |mut call| {
-            saved(call.node, &mut call.reply).await;
+        return call.session.finish(Rules::Save, async |call| {
+            saved(call.node, call.reply).await;
             Flow::Done
         });
     }
@@ -99,8 +99,8 @@ pub(super) fn reload(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
             reply.error(BUSY)
         }
         Some((save, flush)) => {
-            return call.session.finish(Rules::Save, async move |mut call| {
-                reloaded(call.node, save, flush, &mut call.reply).await;
+            return call.session.finish(Rules::Save, async move |call| {
+                reloaded(call.node, save, flush, call.reply).await;
                 Flow::Done
             });
         }

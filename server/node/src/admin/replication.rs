@@ -234,7 +234,7 @@ fn stand_alone(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         reply.ok();
         return Flow::Done;
     }
-    call.session.finish(Rules::Work, async |mut call| {
+    call.session.finish(Rules::Work, async |call| {
         call.node.role.settled().await;
         call.reply.ok();
         Flow::Done

@@ -17,9 +17,8 @@ use crate::clients::monitors::Sender;
 use crate::state::Node;
 use crate::state::search::Task;
 use crate::state::session::Session;
-use crate::sys::headroom::OnShortage;
+use crate::sys::clock;
 use crate::sys::memory::BUDGET;
-use crate::sys::{clock, headroom};
 
 /// A step yields its thread after so long.
 pub(crate) const SLICE: Duration = Duration::from_millis(1);
@@ -163,13 +162,7 @@ fn parse(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Result<(
         Task::Info(index)
     } else {
         let settings = node.config.settings();
-        let limits = Limits {
-            timeout: settings.search_timeout,
-            bytes: settings.search_max_bytes,
-            can_allocate: |bytes| {
-                bytes < headroom::LARGE || headroom::reserve(bytes, OnShortage::Retry).is_ok()
-            },
-        };
+        let limits = Limits { timeout: settings.search_timeout, bytes: settings.search_max_bytes };
         let parse = if is(C::FtSearch) { Request::search } else { Request::aggregate };
         let request = parse(Arc::clone(&schema), args.skip(2), limits)?;
         check_paths(&schema, request.identifiers().filter(|identifier| identifier.starts_with(b"$")))?;

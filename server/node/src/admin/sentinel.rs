@@ -129,8 +129,8 @@ fn sentinel(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<Flow, Vec<u8
             return Err("ERR Unknown failover option specified".into());
         }
         Subcommand::Failover => {
-            return Ok(call.session.finish(Rules::Work, async |mut call| {
-                failover(call.node, call.session, call.args, &mut call.reply).await;
+            return Ok(call.session.finish(Rules::Work, async |call| {
+                failover(call.node, call.session, call.args, call.reply).await;
                 Flow::Done
             }));
         }
@@ -160,7 +160,7 @@ async fn failover(node: &Node, session: &Session, args: Args<'_>, reply: &mut Re
         Err(error) => reply.error(&error),
     }
     if let Ok(spec) = resolve(None, args) {
-        audit::command(node, session, spec, args, Flow::Done, reply.since(begin));
+        audit::command(node, session, spec, args, Flow::Done, reply.outcome(begin));
     }
 }
 

@@ -90,8 +90,8 @@ pub(super) fn shutdown(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     }
     tracing::warn!("User requested shutdown...");
     if shutdown::takes_time(call.node, wish) {
-        return call.session.finish(Rules::Work, async move |mut call| {
-            super::persistence::shut_down(call.node, wish, &mut call.reply).await
+        return call.session.finish(Rules::Work, async move |call| {
+            super::persistence::shut_down(call.node, wish, call.reply).await
         });
     }
     call.node.stop();

@@ -167,8 +167,8 @@ pub(super) fn begin(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
             let ready = ready(call.node, &call.session.client);
             // In a transaction, WAIT says how many replicas there are now.
             if i64::try_from(ready).is_ok_and(|ready| ready < replicas) && !call.session.executing {
-                return call.session.finish(Rules::Idle, async |mut call| {
-                    wait(call.node, call.waiting, call.session, call.args, &mut call.reply).await
+                return call.session.finish(Rules::Idle, async |call| {
+                    wait(call.node, call.waiting, call.session, call.args, call.reply).await
                 });
             }
             reply.count(ready);
@@ -269,8 +269,8 @@ pub(super) fn begin_aof(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
         Ok((false, 0, _)) => synced_now(call.node, &call.session.client, reply),
         Ok(_) if call.session.executing => synced_now(call.node, &call.session.client, reply),
         Ok(_) => {
-            return call.session.finish(Rules::Idle, async |mut call| {
-                wait_aof(call.node, call.session, call.args, &mut call.reply).await
+            return call.session.finish(Rules::Idle, async |call| {
+                wait_aof(call.node, call.session, call.args, call.reply).await
             });
         }
     }

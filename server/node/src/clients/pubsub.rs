@@ -257,7 +257,8 @@ fn deliver(subscribers: &Subscribers, kind: Kind, reach: Reach<'_>, words: &[&[u
     let shared = LazyCell::new(|| {
         // A keyspace event is sent under its slot's lock.
         let is_event = matches!(reach, Reach::Database { .. });
-        let _ = headroom::reserve(size, if is_event { OnShortage::Overdraw } else { headroom::SHORT_WAIT });
+        headroom::reserve(size, if is_event { OnShortage::Overdraw } else { headroom::SHORT_WAIT })
+            .unwrap_or_else(headroom::log_overrun);
         Message::share(encode(reach, words, size))
     });
     let push =

@@ -58,7 +58,7 @@ impl Client {
             return self.push_array(array);
         }
         let _reserved = headroom::scope();
-        let _ = headroom::reserve(array.len(), headroom::SHORT_WAIT);
+        headroom::reserve(array.len(), headroom::SHORT_WAIT).unwrap_or_else(headroom::log_overrun);
         let _copying = self.make_room(array.len());
         if !self.is_killed() {
             self.push_shared(&Message::share(array));

@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 
 use super::Client;
 use super::budget::Buffer;
+use crate::sys::clock;
+use crate::sys::headroom::RequestMemory;
 use crate::sys::memory::{BUDGET, Reservation};
-use crate::sys::{clock, headroom};
 
 /// An entry node stops reading a forwarded client's replies while it waits for memory of its own.
 const FORWARDED_STALL_FACTOR: u32 = 10;
@@ -92,11 +93,11 @@ impl Client {
 
     /// Reserves bytes for the running request, unless it has waited already. Returns whether it must wait for them.
     #[cold]
-    pub(crate) fn must_wait_for(&self, bytes: usize) -> bool {
-        let is_first_attempt = headroom::request(|memory| memory.demand()) == Demand::None;
+    pub(crate) fn must_wait_for(&self, memory: &mut RequestMemory, bytes: usize) -> bool {
+        let is_first_attempt = memory.demand() == Demand::None;
         let must_wait = is_first_attempt && self.poll_reserve(Waker::noop(), bytes, 0).is_pending();
         if must_wait {
-            headroom::request(|memory| memory.set_demand(Demand::Asked(bytes), clock::since_epoch()));
+            memory.set_demand(Demand::Asked(bytes), clock::since_epoch());
         }
         must_wait
     }

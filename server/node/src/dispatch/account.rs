@@ -12,7 +12,8 @@ use std::time::Duration;
 use nuthatch_cluster::forwarding::annotation::Annotation;
 use nuthatch_config::Settings;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand, lookup};
-use nuthatch_proto::resp::Args;
+use nuthatch_proto::outcome::Outcome;
+use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 
 use super::command::{Command, first_slot};
 use super::env::Env;
@@ -49,6 +50,8 @@ pub(super) struct Tally {
     pub(super) started: Duration,
     /// Whether the last request was counted as a command that ran, and is at its end.
     pub(super) counted: bool,
+    /// How the last command that failed has done so, until the ledger takes it.
+    pub(super) failure: Option<Outcome>,
     /// Whether the reply of the command that runs is an error which was counted where it came from.
     pub(super) error_counted: bool,
     /// Whether that reply is a script's own error with the code of a redirection.
@@ -107,16 +110,22 @@ impl Account<'_> {
         }
     }
 
-    /// Counts a client's command by its reply. Its duration is counted with its [`Span`].
+    /// Counts a client's command whose reply starts at `begin`. Its duration is counted with its [`Span`].
     #[inline(always)]
-    pub(super) fn finish(&mut self, Command { spec, args, .. }: Command<'_>, flow: Flow, reply: &[u8]) {
+    pub(super) fn finish(
+        &mut self,
+        Command { spec, args, .. }: Command<'_>,
+        flow: Flow,
+        reply: &ReplyWriter<'_>,
+        begin: Mark,
+    ) {
         self.session.last_command = counters::place(spec);
         if flow == Flow::Retry || (flow == Flow::Suspended && matches!(spec.handler, Handler::Script(_))) {
             // It has not run, or is counted when it ends.
             return;
         }
-        self.count_call(spec, reply);
-        self.count_traffic(spec, args, reply);
+        self.count_call(spec, reply, begin);
+        self.count_traffic(spec, args, reply.since(begin));
         if self.tally.counted {
             self.show(spec, args, Sender::Client);
         }
@@ -132,43 +141,53 @@ impl Account<'_> {
         started: Duration,
         sender: Sender,
         flow: Flow,
-        reply: &[u8],
+        reply: &ReplyWriter<'_>,
+        begin: Mark,
     ) {
         let Command { spec, args, .. } = command;
         took(self.env.thread, self.settings, &self.session.client, sender, spec, args, since(started));
         sampling::replay(self.env.thread);
         if sender == Sender::Client {
-            self.finish(command, flow, reply);
+            self.finish(command, flow, reply, begin);
         } else {
-            self.count_call(spec, reply);
+            self.count_call(spec, reply, begin);
             self.show(spec, args, sender);
         }
     }
 
     #[inline(always)]
-    fn count_call(&mut self, spec: &CommandSpec, reply: &[u8]) {
-        if self.env.view.is_some() && is_redirection(reply) {
+    fn count_call(&mut self, spec: &CommandSpec, reply: &ReplyWriter<'_>, begin: Mark) {
+        let outcome = reply.outcome(begin);
+        if outcome != Outcome::Done && !self.count_failure(spec, outcome, reply.last_error()) {
+            return;
+        }
+        self.env.thread.counters.command(spec).calls.add(1);
+        self.tally.counted = true;
+        self.env.thread.counters.commands.add(1);
+        self.session.client.traffic.commands.add(1);
+    }
+
+    /// Returns false for a redirection, whose command counts as refused and not as called.
+    #[cold]
+    fn count_failure(&mut self, spec: &CommandSpec, outcome: Outcome, error: &[u8]) -> bool {
+        self.tally.failure = Some(outcome);
+        if self.env.view.is_some() && outcome.is_redirection() {
             let is_result = std::mem::take(&mut self.tally.is_script_error)
                 || spec.handler == Handler::Node(NodeCommand::Debug);
             if !is_result {
                 self.session.fence();
-                return refused(self.env.thread, Some(spec), reply);
+                refused(self.env.thread, Some(spec), error);
+                return false;
             }
             if self.session.client.forwarded.is_some() {
                 self.session.client.annotate(&Annotation::Result);
             }
         }
-        let counted = self.env.thread.counters.command(spec);
-        counted.calls.add(1);
-        self.tally.counted = true;
-        self.env.thread.counters.commands.add(1);
-        self.session.client.traffic.commands.add(1);
-        if reply.first() == Some(&b'-') {
-            counted.failed.add(1);
-            if !std::mem::take(&mut self.tally.error_counted) {
-                count_error(self.env.thread, reply);
-            }
+        self.env.thread.counters.command(spec).failed.add(1);
+        if !std::mem::take(&mut self.tally.error_counted) {
+            count_error(self.env.thread, error);
         }
+        true
     }
 
     /// Shows a command that was run to those in MONITOR mode.
@@ -223,13 +242,6 @@ fn count_error(thread: &Thread, error: &[u8]) {
     thread.node.telemetry.error(error);
 }
 
-/// Whether a reply sends the client to another node, or says that none serves the keys.
-#[inline]
-pub(super) fn is_redirection(reply: &[u8]) -> bool {
-    let words: [&[u8]; 5] = [b"-MOVED ", b"-ASK ", b"-CROSSSLOT ", b"-CLUSTERDOWN ", b"-TRYAGAIN "];
-    reply.first() == Some(&b'-') && words.iter().any(|word| reply.starts_with(word))
-}
-
 #[cold]
 pub(super) fn occasion(session: &Session, sender: Sender) -> Occasion {
     let addr = (sender == Sender::Client).then(|| session.client.addr.clone());
@@ -244,12 +256,12 @@ pub(crate) fn ended_apart(thread: &Thread, client: &Client, args: Args<'_>, nano
 }
 
 /// Counts a reply that was made apart from its window.
-pub(crate) fn answered_apart(thread: &Thread, args: Args<'_>, reply: &[u8]) {
+pub(crate) fn answered_apart(thread: &Thread, args: Args<'_>, outcome: Outcome, reply: &[u8]) {
     let spec = resolve(args.get(0).and_then(lookup), args).ok();
     if let Some(spec) = spec.filter(|_| thread.node.config.settings().slot_stats) {
         charge(thread, spec, args, &[(Cost::BytesOut, reply.len() as u64)]);
     }
-    if reply.first() != Some(&b'-') {
+    if outcome == Outcome::Done {
         return;
     }
     if let Some(spec) = spec {

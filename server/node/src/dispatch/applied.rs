@@ -14,6 +14,7 @@ use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_proto::command_table::{
     CommandSpec, FindKeys, Flags, Handler, NodeCommand, Routing, TransactionCommand, keys,
 };
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Args, Decoder, ProtocolError};
 use nuthatch_proto::slot::Slot;
@@ -188,40 +189,41 @@ impl Batch<'_> {
         } else {
             (args, request.slot)
         };
-        let _ = headroom::reserve_for_primary(2 * args.bytes());
+        headroom::reserve_for_primary(2 * args.bytes()).unwrap_or_else(headroom::log_overrun);
         let errors = self.env.thread.counters.error_replies.get();
-        let flow = loop {
-            let mut reply = reply::bounded(replies, spec, self.session.protocol(), usize::MAX);
+        let thread = self.env.thread;
+        let (flow, outcome, error) = loop {
+            let mut reply = reply::bounded(thread, replies, spec, self.session.protocol(), usize::MAX);
+            let begin = reply.mark();
             let flow = self
                 .run_command(Command { spec, args, slot }, Origin::Primary, &mut reply)
                 .map_err(|refusal| unapplied(Some(spec), args, &Vec::from(refusal)))?;
             let deferral = self.session.wait.take_deferral();
             if flow != Flow::Retry {
-                break flow;
+                break (flow, reply.outcome(begin), reply.last_error().to_vec());
             }
             // It has not run: it lacks memory, or another thread wants the global lock first.
             replies.clear();
             self.env.guard = None;
-            if let Demand::Asked(bytes) = headroom::request(|memory| memory.demand()) {
-                let _ = headroom::reserve_for_primary(bytes);
-                headroom::request(|memory| memory.set_demand(Demand::Refused, clock::since_epoch()));
+            let demand = thread.memory.request().demand();
+            if let Demand::Asked(bytes) = demand {
+                headroom::reserve_for_primary(bytes).unwrap_or_else(headroom::log_overrun);
+                thread.memory.request().set_demand(Demand::Refused, clock::since_epoch());
             } else if !deferral.as_ref().is_some_and(Deferral::awaits_end_of_pause) {
                 std::thread::sleep(SCRIPT_POLL);
             }
             self.env.guard = Some(self.env.thread.seat.turn());
         };
-        headroom::end_request();
+        thread.memory.end_request();
         if flow == Flow::Close {
             return Err(unapplied(Some(spec), args, b"its transaction is too large"));
         }
         // Of a transaction, a command within it may have failed.
         let runs = spec.handler == Handler::Transaction(TransactionCommand::Exec);
         let failed = runs && self.env.thread.counters.error_replies.get() != errors;
-        if failed || replies.first() == Some(&b'-') {
+        if failed || outcome != Outcome::Done {
             Total::UnexpectedErrors.add(1);
-            let begin = replies.iter().position(|&byte| byte == b'-').unwrap_or(0);
-            let line = replies[begin..].split(|&byte| byte == b'\r').next().unwrap_or_default();
-            return Err(unapplied(Some(spec), args, line.strip_prefix(b"-").unwrap_or(line)));
+            return Err(unapplied(Some(spec), args, &error));
         }
         Ok(false)
     }

@@ -22,7 +22,7 @@ use crate::cluster::control::MetadataHandle;
 use crate::ops::indexes;
 use crate::state::deferral::{Deferral, Flow};
 use crate::state::session::{Replies, Session};
-use crate::sys::{clock, headroom};
+use crate::sys::clock;
 
 /// One run over the requests that one connection sent.
 pub(crate) struct Batch<'a> {
@@ -182,7 +182,11 @@ impl<'a> Batch<'a> {
             return self.session.defer(Deferral::Rewrite(update));
         }
         let mut reply = ReplyWriter::new(replies, self.session.protocol());
-        reject::answer(self.env.thread, self.session, &self.engine.settings, refusal, spec, &mut reply)
+        let begin = reply.mark();
+        let flow =
+            reject::answer(self.env.thread, self.session, &self.engine.settings, refusal, spec, &mut reply);
+        self.tally.failure = Some(reply.outcome(begin));
+        flow
     }
 }
 
@@ -192,7 +196,7 @@ impl Drop for Batch<'_> {
         self.log_writes();
         self.env.thread.node.engine.refresh_own_marks();
 
-        headroom::release();
+        self.env.thread.memory.end_batch();
         if let Some(from) = self.charged_from
             && let Some(login) = self.session.auth.login()
         {

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use nuthatch_cluster::forwarding::annotation::Annotation;
+use nuthatch_engine::Attempt;
 use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::args::OwnedArgs;
 
@@ -56,15 +58,18 @@ pub(super) fn run(
         if receipt::begin(batch.env.thread, session) {
             cx.on_reply(&end_receipt);
         }
-        let wait = engine
+        let attempt = engine
             .execute_or_wait(&mut cx, session.db, (which, args, slot), letterbox.clone(), reply)
             .inspect_err(|_| receipt::cancel(batch.env.thread, session))
             .map_err(|refused| Unserved::by_engine(refused, cx.take_conflict()))?;
-        if cx.take_shortage() {
-            return Ok(retry_for_memory(session, begin, reply));
-        }
         drop(cx);
-        let Some(wait) = wait else { return Ok(Flow::Done) };
+        let wait = match attempt {
+            Attempt::Waiting(wait) => wait,
+            Attempt::Answered(Outcome::Done | Outcome::Failed(_)) => return Ok(Flow::Done),
+            Attempt::Answered(Outcome::Short(needed)) => {
+                return Ok(retry_for_memory(batch.env.thread, session, needed, begin, reply));
+            }
+        };
         session.client.set_awaited_keys(registration_cost(args.len(), args.bytes()));
         if let Some(login) = session.auth.login() {
             letterbox.set_request(login, session.db, spec, args);

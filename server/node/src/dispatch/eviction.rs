@@ -65,7 +65,7 @@ pub(super) fn make_room(
     args: Args<'_>,
 ) -> Result<(), Full> {
     if !session.executing {
-        headroom::end_exemption();
+        env.thread.memory.end_exemption();
     }
     let engine = &env.thread.node.engine;
     if !side.sees_expired && !session.executing && BUDGET.refuses_writes() {
@@ -102,23 +102,22 @@ pub(super) fn obtain(env: &Env<'_>, session: &Session, bytes: usize) -> Result<b
         return Ok(true);
     }
     session.client.spend(usize::MAX);
+    let memory = &env.thread.memory;
     // During a snapshot, eviction may have to wait for the disk.
     if nuthatch_engine::snapshot_bytes() > 0
         && BUDGET.process_limit().is_some()
-        && headroom::request(|memory| memory.demand()) == nuthatch_budget::Demand::None
+        && memory.request().demand() == nuthatch_budget::Demand::None
         && headroom::reserve(bytes, OnShortage::Fail).is_err()
     {
-        headroom::request(|memory| {
-            memory.set_demand(nuthatch_budget::Demand::Asked(bytes), clock::since_epoch())
-        });
+        memory.request().set_demand(nuthatch_budget::Demand::Asked(bytes), clock::since_epoch());
         return Ok(false);
     }
     let may_evict = env.guard.is_some() && !env.thread.node.pause.is_on(env.now);
     if headroom::reserve(bytes, OnShortage::Fail).is_ok()
-        || (may_evict && headroom::reserve(bytes, OnShortage::Evict).is_ok())
+        || (may_evict && memory.reserve(bytes, OnShortage::Evict).is_ok())
     {
         Ok(true)
-    } else if session.client.must_wait_for(bytes) {
+    } else if session.client.must_wait_for(&mut memory.request(), bytes) {
         Ok(false)
     } else {
         Err(Refusal::ProcessMemory)
@@ -137,7 +136,8 @@ fn can_compress(engine: &Engine, db: Option<usize>, args: Args<'_>) -> bool {
 
 /// Whether a write to a database must wait for the memory controller before it [makes room](make_room).
 #[inline]
-pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Args<'_>) -> bool {
+pub(super) fn must_wait(thread: &Thread, side: &EngineSide, db: usize, args: Args<'_>) -> bool {
+    let engine = &*thread.node.engine;
     if BUDGET.admit(true) == Admission::Wait {
         return true;
     }
@@ -148,8 +148,7 @@ pub(super) fn must_wait(engine: &Engine, side: &EngineSide, db: usize, args: Arg
     let is_compressing = is_node_short && can_compress(engine, None, args)
         || side.is_above_limit(engine, db) && can_compress(engine, Some(db), args);
     is_compressing
-        && BUDGET.data_state().admit(BUDGET.data(), headroom::request(|memory| memory.has_waited()))
-            == Admission::Wait
+        && BUDGET.data_state().admit(BUDGET.data(), thread.memory.request().has_waited()) == Admission::Wait
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.

@@ -5,6 +5,7 @@ use nuthatch_engine::{Conflict, Context, OnBusy, Report};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, KeyspaceCommand, NodeCommand, Traits, keys,
 };
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -15,7 +16,7 @@ use super::env::Env;
 use super::receipt;
 use super::reply::retry_for_memory;
 use super::route::{self, Unserved};
-use super::search::{self, Mode};
+use super::search;
 use super::thread::{EngineSide, Thread};
 use crate::admin::{self, Call, flush};
 use crate::clients::monitors::Sender;
@@ -88,11 +89,16 @@ pub(super) fn data(
             command.slot,
             reply,
         );
-        if let Err(refused) = ran {
-            receipt::cancel(batch.env.thread, batch.session);
-            return Err(Unserved::by_engine(refused, cx.take_conflict()));
+        match ran {
+            Ok(Outcome::Done | Outcome::Failed(_)) => Ok(Flow::Done),
+            Ok(Outcome::Short(needed)) => {
+                Ok(retry_for_memory(batch.env.thread, batch.session, needed, begin, reply))
+            }
+            Err(refused) => {
+                receipt::cancel(batch.env.thread, batch.session);
+                Err(Unserved::by_engine(refused, cx.take_conflict()))
+            }
         }
-        Ok(if cx.take_shortage() { retry_for_memory(batch.session, begin, reply) } else { Flow::Done })
     })
 }
 
@@ -106,8 +112,11 @@ pub(super) fn keyspace(
     let Command { spec, args, .. } = command;
     note_replica_reader(&batch.env);
     if spec.group == Group::Search {
-        let mode = if batch.engine.sees_expired { Mode::AtOnce(Sender::Client, None) } else { Mode::InSteps };
-        return search::run(batch, command, mode, reply);
+        if !batch.engine.sees_expired {
+            return search::run_in_steps(batch, command, reply);
+        }
+        search::run_at_once(batch, command, Sender::Client, None, reply);
+        return Flow::Done;
     }
     batch.debug_assert_admitted(spec);
     let begin = reply.mark();
@@ -126,7 +135,7 @@ pub(super) fn keyspace(
             return Ok(super::keys::step(batch, args.at(1), reply));
         }
         let flow = on_databases(&batch.env, batch.session, batch.engine, which, command, is_atomic, reply);
-        Ok(if flow == Flow::Done {
+        Ok(if flow == Flow::Done && reply.outcome(begin) == Outcome::Done {
             after_keyspace(
                 &batch.env.thread.node,
                 batch.session,
@@ -219,8 +228,8 @@ fn on_databases(
         let mut cx = side.context(thread, now);
         cx.keep_expired = keep_expired;
         cx.set_on_busy(on_busy);
-        run_on_databases(thread, &mut cx, db, command, args, reply);
-        (cx.take_conflict(), cx.take_shortage())
+        let outcome = run_on_databases(thread, &mut cx, db, command, args, reply);
+        (cx.take_conflict(), outcome)
     };
     if !is_atomic {
         let (begin, dirty_reads) = (reply.mark(), engine.dirty_reads());
@@ -245,8 +254,8 @@ fn on_databases(
             return session.retry(Condition::Unpaused);
         }
         let begin = reply.mark();
-        let (_, lacks_memory) = run(side, OnBusy::Wait, reply);
-        if lacks_memory { retry_for_memory(session, begin, reply) } else { Flow::Done }
+        let (_, Outcome::Short(needed)) = run(side, OnBusy::Wait, reply) else { return Flow::Done };
+        retry_for_memory(thread, session, needed, begin, reply)
     };
     let flow = match spec.flags.contains(Flags::WRITE) {
         true => engine.alone(&thread.seat, at_one_moment),
@@ -264,19 +273,18 @@ pub(super) fn run_on_databases(
     command: KeyspaceCommand,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
-) {
-    let (node, begin, flushed) = (&*thread.node, reply.mark(), flush::databases(command, db));
-    node.engine.execute_keyspace(cx, db, command, args, reply);
-    if !flushed.is_empty()
-        && !node.in_cluster()
-        && !reply.since(begin).starts_with(b"-")
-        && indexes::exist_in(node, &flushed)
-    {
+) -> Outcome {
+    let node = &*thread.node;
+    let flushed = flush::databases(command, db);
+    let outcome = node.engine.execute_keyspace(cx, db, command, args, reply);
+    let has_flushed = outcome == Outcome::Done && !flushed.is_empty();
+    if has_flushed && !node.in_cluster() && indexes::exist_in(node, &flushed) {
         thread.tap.log_writes();
         indexes::clear(node, flushed);
     } else if cx.sees_expired && node.in_cluster() {
         indexes::import::note_flush(node, flushed);
     }
+    outcome
 }
 
 /// Whether the answer that begins at `begin` waits until the memory of what was flushed is free.
@@ -289,9 +297,6 @@ fn after_keyspace(
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    if reply.since(begin).starts_with(b"-") {
-        return Flow::Done;
-    }
     flush::note(command, node, &session.client);
     if !flush::waits(command, args, settings, &node.engine)
         && !flush::drops_cluster_indexes(command, node, session)

@@ -19,7 +19,7 @@ use crate::sys::activity::IDLE_PERIOD;
 use crate::sys::duty_cycle::DutyCycle;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::workers::{DeferredRequest, RELEASED};
-use crate::sys::{allocator, clock, headroom, timer};
+use crate::sys::{allocator, clock, timer};
 use crate::telemetry::events::{Event, Sample};
 use crate::telemetry::stalls::{Cause, Detector, ThreadKind, Timer};
 use crate::telemetry::totals::Total;
@@ -165,7 +165,7 @@ fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R)
     scratch.engine.refresh(node);
     let done = work(&mut scratch.engine);
     thread.tap.bring_in();
-    headroom::release();
+    thread.memory.end_batch();
     thread.counters.publish(&scratch.engine.stats);
     Some(done)
 }

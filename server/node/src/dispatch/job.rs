@@ -13,6 +13,7 @@ use nuthatch_proto::resp::args::OwnedArgs;
 use tokio::sync::{Notify, oneshot};
 
 use super::ledger::{Deed, Held};
+use super::meter::Meter;
 use super::runner::Runner;
 use super::status::Status;
 use crate::cluster::metadata::view::ViewGuard;
@@ -102,11 +103,15 @@ impl Work {
     }
 
     /// For a transaction: `commands` begin with the script that is suspended.
-    pub(super) fn transaction(commands: &[Queued], writes: bool, reply: Vec<u8>, is_cut: bool) -> Self {
-        let _ = headroom::reserve(
-            commands.iter().map(|queued| queued.args.as_args().bytes()).sum(),
-            OnShortage::Evict,
-        );
+    pub(super) fn transaction(
+        memory: &Meter,
+        commands: &[Queued],
+        writes: bool,
+        reply: Vec<u8>,
+        is_cut: bool,
+    ) -> Self {
+        let copied = commands.iter().map(|queued| queued.args.as_args().bytes()).sum();
+        memory.reserve(copied, OnShortage::Evict).unwrap_or_else(headroom::log_overrun);
         let (script, rest) = commands.split_first().expect("a script is suspended");
         Self {
             rest: rest.to_vec(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nuthatch_budget::{RESERVED_FROM, Share};
 use nuthatch_engine::{KeysProgress, OnBusy};
+use nuthatch_proto::memory::Purpose;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
 
@@ -107,7 +108,7 @@ fn advance(
 ) -> Result<bool, Stop> {
     let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
     cx.set_on_busy(OnBusy::Defer);
-    let mut matches = reply.with_buffer(&mut keys.reply).metered(|_| false);
+    let mut matches = reply.with_buffer(&mut keys.reply).metered(&|_| false, Purpose::ReadReply);
     let (progress_before, reply_before) = (keys.progress, matches.mark());
     let has_more = keys
         .progress

@@ -9,10 +9,12 @@
 //! read's becomes `-CLUSTERDOWN`: it can be asked again. What says nothing of the data stays. A transaction or a script is what its
 //! commands were; one that ran none on data says nothing of it.
 
+use std::ops::Range;
+
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Group, Handler, TransactionCommand};
 use nuthatch_proto::ids::ReplicationOffset;
-use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
+use nuthatch_proto::outcome::{ErrorKind, Outcome};
 use nuthatch_proto::resp::{Args, Attachments};
 
 use crate::clients::Client;
@@ -230,36 +232,31 @@ impl Held {
     }
 }
 
-/// What the errors begin with that say where a slot is served, or that it is not.
-pub(super) const ELSEWHERE: [&[u8]; 4] = nuthatch_cluster::forwarding::entry::REFUSALS;
-
-/// The same for a plain client of the single layout.
-const NOT_PRIMARY: [&[u8]; 3] = [b"READONLY ", b"MASTERDOWN ", b"REDIRECT "];
-
-/// What the command did, by its reply; nothing if that says nothing of data. `within`: what those did that it has run.
+/// What the command did; nothing if its reply says nothing of data. `within`: what those did that it has run.
 #[inline]
 fn deed(
     spec: &CommandSpec,
     args: Args<'_>,
     is_queued: bool,
-    reply: &[u8],
+    outcome: Outcome,
     within: Option<Deed>,
 ) -> Option<Deed> {
     // What they answer may be one command's word, or their own: it does not tell what became of the others.
     if let Handler::Transaction(TransactionCommand::Exec) | Handler::Script(_) = spec.handler {
         return within;
     }
-    let failed = reply.first() == Some(&b'-') && !reply[1..].starts_with(REPLY_TOO_LARGE.as_bytes());
-    // Who is sent elsewhere has seen no data, and is right to go, whatever became of this node meanwhile.
-    if failed && ELSEWHERE.iter().chain(&NOT_PRIMARY).any(|code| reply[1..].starts_with(code)) {
-        return None;
-    }
+    let failed = match outcome {
+        Outcome::Done | Outcome::Failed(ErrorKind::TooLarge) => false,
+        // Who is sent elsewhere has seen no data, and is right to go, whatever became of this node meanwhile.
+        Outcome::Failed(ErrorKind::Redirect | ErrorKind::NotPrimary) => return None,
+        Outcome::Failed(ErrorKind::CrossSlot | ErrorKind::Other) | Outcome::Short(_) => true,
+    };
     match spec.handler {
         Handler::Data(_) | Handler::Keyspace(_) if is_queued => None,
         Handler::Data(_) | Handler::Keyspace(_) if failed => Some(Deed::Read),
         Handler::Data(_) | Handler::Keyspace(_) => Some(Deed::of(spec)),
         Handler::Container => {
-            deed(args.get(1).and_then(|name| spec.subcommand(name))?, args, is_queued, reply, within)
+            deed(args.get(1).and_then(|name| spec.subcommand(name))?, args, is_queued, outcome, within)
         }
         Handler::Node(_) if edits_libraries(spec) && !is_queued && !failed => Some(Deed::Wrote),
         Handler::Node(_) | Handler::Transaction(_) | Handler::Script(_) => None,
@@ -278,26 +275,26 @@ impl Ledger {
         spec: Option<&CommandSpec>,
         args: Args<'_>,
         is_queued: bool,
-        begin: usize,
-        replies: &[u8],
+        outcome: Outcome,
+        reply: Range<usize>,
         offset: impl FnOnce(&CommandSpec) -> Option<ReplicationOffset>,
     ) {
         let within = self.within.take();
         let Some(spec) = spec else { return };
-        if begin >= replies.len() {
+        if reply.is_empty() {
             if within == Some(Deed::Wrote) || spec.flags.contains(Flags::WRITE) {
                 self.note_unanswered();
             }
             return;
         }
-        let has_run = matches!(spec.handler, Handler::Data(_)) && !is_queued && replies[begin] != b'-';
+        let has_run = matches!(spec.handler, Handler::Data(_)) && !is_queued && outcome == Outcome::Done;
         let deed = match has_run {
             // What nearly every one comes to.
             true => Some(Deed::of(spec)),
-            false => deed(spec, args, is_queued, &replies[begin..], within),
+            false => deed(spec, args, is_queued, outcome, within),
         };
         let Some(deed) = deed else { return };
-        let part = Part { begin, end: replies.len(), deed };
+        let part = Part { begin: reply.start, end: reply.end, deed };
         self.note(part, || offset(spec));
     }
 
@@ -307,14 +304,14 @@ impl Ledger {
         client: &Client,
         spec: &CommandSpec,
         args: Args<'_>,
-        reply: &[u8],
+        outcome: Outcome,
         changed: bool,
     ) {
         if spec.group == Group::PubSub && client.forwarded.is_some() {
             // The entry node would resend a request that counts as a read, and publish twice.
             self.add(Some(Deed::Wrote));
         }
-        let deed = deed(spec, args, false, reply, None);
+        let deed = deed(spec, args, false, outcome, None);
         self.add(if changed || edits_libraries(spec) { deed } else { deed.min(Some(Deed::Read)) });
     }
 }
@@ -327,12 +324,18 @@ mod tests {
 
     use super::*;
 
+    fn outcome_of(reply: &str) -> Outcome {
+        reply
+            .strip_prefix('-')
+            .map_or(Outcome::Done, |error| Outcome::Failed(ErrorKind::of(error.as_bytes())))
+    }
+
     #[track_caller]
     fn check(line: &str, is_queued: bool, reply: &str, expected: Option<Deed>) {
         let args: OwnedArgs = line.split(' ').collect();
         let args = args.as_args();
         let spec = lookup(args.at(0)).expect("a command");
-        assert_eq!(deed(spec, args, is_queued, reply.as_bytes(), None), expected, "{line}");
+        assert_eq!(deed(spec, args, is_queued, outcome_of(reply), None), expected, "{line}");
     }
 
     #[test]
@@ -357,7 +360,7 @@ mod tests {
             let mut ledger = Ledger::default();
             within.iter().for_each(|deed| ledger.add(*deed));
             let spec = lookup(args.as_args().at(0)).expect("a command");
-            deed(spec, args.as_args(), false, reply.as_bytes(), ledger.within)
+            deed(spec, args.as_args(), false, outcome_of(reply), ledger.within)
         };
         let (read, wrote) = (Some(Deed::Read), Some(Deed::Wrote));
         assert_eq!(after("EXEC", &[None], "*1\r\n+PONG\r\n"), None);

@@ -20,7 +20,7 @@ use crate::effects::tap::Tap;
 use crate::state::session::Session;
 use crate::sys::headroom::RequestMemory;
 use crate::sys::memory::{self, BUDGET};
-use crate::sys::{allocator, clock, headroom};
+use crate::sys::{allocator, clock};
 use crate::telemetry::counters::ThreadCounters;
 
 /// How long a request waits for one step of the memory controller.
@@ -36,11 +36,11 @@ const SPARED_MAX: usize = 64;
 pub(crate) async fn serve_demand(thread: Rc<Thread>) {
     let own = Rc::downgrade(&thread);
     let mut beside = None;
-    headroom::set_evictor(Box::new(move |is_writing| {
+    thread.memory.evictor.set(Some(Box::new(move |is_writing| {
         own.upgrade().is_some_and(|thread| {
             beside.get_or_insert_with(|| Beside::new(&thread)).evict(&thread, is_writing)
         })
-    }));
+    })));
     loop {
         BUDGET.process.eviction_due.notified().await;
         evict_excess(&thread).await;

@@ -276,7 +276,7 @@ fn pack<'a>(thread: &'a Thread, session: &Session, key: &[u8]) -> Result<Option<
     let mut scratch = thread.scratch.borrow_mut();
     let mut cx = scratch.engine.context(thread, clock::now());
     let _reserved = headroom::scope();
-    cx.can_allocate = |bytes| headroom::reserve(bytes, headroom::SHORT_WAIT).is_ok();
+    cx.memory = &|bytes| headroom::reserve(bytes, headroom::SHORT_WAIT).is_ok();
     // Otherwise every migrated key would look recently used.
     cx.no_touch = true;
     if !thread.node.engine.can_pack(&mut cx, session.db, slot, key) {

@@ -3,10 +3,12 @@
 //! Under a slot's lock the command asks for memory as it would alone, and fails if that is not free. Other clients wait for this request,
 //! so it cannot be deferred. Instead its thread unlocks the slots, which stay reserved, frees the memory and runs the command again.
 
-use nuthatch_engine::{HeldBack, OnBusy};
+use nuthatch_budget::Shortage;
+use nuthatch_engine::{HeldBack, KeysInUse, OnBusy};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, keys,
 };
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
@@ -16,14 +18,13 @@ use super::command::{Command, Origin, Scope};
 use super::execute::{keeps_expired, on_node, run_on_databases};
 use super::refusal::Refusal;
 use super::reply::under_locks;
-use super::route;
-use super::search::{self, Mode};
 use super::thread::Thread;
+use super::{route, search};
 use crate::admin::{self, flush};
 use crate::clients::monitors::Sender;
 use crate::state::deferral::Flow;
 use crate::state::queue::Queued;
-use crate::sys::headroom::{self, LARGE, OnShortage, RequestMemory};
+use crate::sys::headroom::{self, LARGE, OnShortage};
 use crate::sys::memory::BUDGET;
 
 pub(super) const NO_MEMORY: &str =
@@ -34,7 +35,7 @@ const EFFECTS: Flags = Flags::WRITE.union(Flags::MAY_REPLICATE);
 /// The reply of a write that has not announced a longer one.
 const SHORT_WRITE_REPLY: usize = 4096;
 
-/// [`Flow::Retry`] means that the whole request has to [run again](headroom::must_restart).
+/// [`Flow::Retry`] means that the whole request has to [run again](super::meter::Meter::restart_cause).
 pub(super) fn run(
     batch: &mut Batch<'_>,
     command: Command<'_>,
@@ -51,39 +52,52 @@ pub(super) fn run(
     if reply.is_cut() && spec.flags.contains(Flags::READONLY) {
         return Flow::Done;
     }
-    let is_admitted = !headroom::must_restart() && prepare(batch, command, origin, reply);
+    let memory = &*thread.memory;
+    let is_admitted = !memory.must_restart() && prepare(batch, command, origin, reply);
     if !is_admitted {
-        if headroom::must_restart() {
+        if memory.must_restart() {
             return Flow::Retry;
         }
         reply.error(NO_MEMORY);
         return Flow::Done;
     }
     let is_repeatable = spec.is_repeatable() || spec.handler == Handler::Keyspace(KeyspaceCommand::FtSearch);
+    let spares_listed = origin.sender() == Sender::Script && lists_keys(spec);
     let begin = reply.mark();
     let mut asked = 0;
     let mut is_last = false;
     let flow = loop {
-        let flow =
-            reply.with_meter(under_locks(is_repeatable), |reply| attempt(batch, command, origin, reply));
-        let has_failed = (is_repeatable && reply.is_cut()) || reply.since(begin).starts_with(b"-");
-        if !has_failed || is_last {
-            break flow;
+        if spares_listed {
+            thread.listed.replace(Some(KeysInUse::default()));
         }
-        let Some(shortage) = headroom::request(RequestMemory::take_shortage) else { break flow };
+        let outer = reply.replace_purpose(under_locks(is_repeatable));
+        let (flow, outcome) = attempt(batch, command, origin, reply);
+        reply.replace_purpose(outer);
+        let listed = if spares_listed { thread.listed.take() } else { None };
+        let shortage = match outcome {
+            Outcome::Short(needed) => Some(needed),
+            Outcome::Done | Outcome::Failed(_) => reply.shortage(begin).filter(|_| is_repeatable),
+        };
+        let Some(needed) = shortage.filter(|_| !is_last && BUDGET.process_limit().is_some()) else {
+            // The script never sees what an earlier attempt has listed.
+            if let Some(listed) = listed {
+                thread.in_use.borrow_mut().merge(listed);
+            }
+            break flow;
+        };
+        drop(listed);
         reply.rewind(begin);
-        asked = shortage.needed.saturating_sub(headroom::growth()).max(asked + asked / 4).max(LARGE);
-        is_last = !obtain(thread, origin, asked);
-        if headroom::must_restart() {
+        // An attempt stops at its first shortage, so the whole need is unknown. Growing steps keep the attempts few.
+        let least = LARGE.max(asked + asked / 4);
+        asked = needed.saturating_sub(memory.growth()).max(least);
+        is_last = obtain(thread, origin, asked).is_err();
+        if memory.must_restart() {
             return Flow::Retry;
         }
     };
     let may_have_effects = origin.sender() == Sender::Client || spec.flags.intersects(EFFECTS);
     if !is_repeatable && may_have_effects {
-        headroom::request(RequestMemory::note_write);
-    }
-    if origin.sender() == Sender::Script && lists_keys(spec) {
-        spare_listed_keys(thread, reply.since(begin));
+        memory.request().note_write();
     }
     flow
 }
@@ -98,11 +112,11 @@ fn prepare(
 ) -> bool {
     let thread = batch.env.thread;
     if batch.engine.sees_expired {
-        headroom::request(RequestMemory::note_write);
+        thread.memory.request().note_write();
         if args.bytes() >= LARGE || headroom::must_pause_applying() {
             unlock(thread, origin);
             headroom::pause_applying();
-            let _ = headroom::reserve_for_primary(args.bytes());
+            headroom::reserve_for_primary(args.bytes()).unwrap_or_else(headroom::log_overrun);
         }
         return true;
     }
@@ -117,17 +131,17 @@ fn prepare(
             bytes += 2 * LARGE;
         }
     }
-    let is_obtained = obtain(thread, origin, bytes) && !headroom::is_system_exhausted();
+    let is_obtained = obtain(thread, origin, bytes).is_ok() && !headroom::is_system_exhausted();
     is_obtained || !spec.flags.contains(Flags::DENYOOM)
 }
 
 /// Has so many bytes promised to the thread, which evicts for them if it must.
 #[inline]
-pub(super) fn obtain(thread: &Thread, origin: &mut Origin<'_, '_>, bytes: usize) -> bool {
+pub(super) fn obtain(thread: &Thread, origin: &mut Origin<'_, '_>, bytes: usize) -> Result<(), Shortage> {
     if origin.locks().0.is_some() && headroom::reserve(bytes, OnShortage::Fail).is_err() {
         unlock(thread, origin);
     }
-    headroom::reserve(bytes, OnShortage::Evict).is_ok()
+    thread.memory.reserve(bytes, OnShortage::Evict)
 }
 
 #[cold]
@@ -144,7 +158,7 @@ fn attempt(
     Command { spec, args, slot }: Command<'_>,
     origin: &mut Origin<'_, '_>,
     reply: &mut ReplyWriter<'_>,
-) -> Flow {
+) -> (Flow, Outcome) {
     let sender = origin.sender();
     let (transaction, held) = origin.locks();
     let (node, db, begin) = (&*batch.env.thread.node, batch.session.db, reply.mark());
@@ -155,13 +169,13 @@ fn attempt(
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
             cx.for_script = sender == Sender::Script;
-            match transaction {
-                Some(transaction) => transaction.run(&mut cx, db, command, args, reply),
-                None => {
-                    if node.engine.execute(&mut cx, db, command, args, slot, reply).is_err() {
-                        reply.error(&Redirect::TryAgain.to_string());
-                    }
-                }
+            let ran = match transaction {
+                Some(transaction) => Ok(transaction.run(&mut cx, db, command, args, reply)),
+                None => node.engine.execute(&mut cx, db, command, args, slot, reply),
+            };
+            match ran {
+                Ok(outcome) => return (Flow::Done, outcome),
+                Err(_) => reply.error(&Redirect::TryAgain.to_string()),
             }
         }
         Handler::Keyspace(_) if route::lacks_its_shard(&batch.env, batch.engine) => {
@@ -172,16 +186,20 @@ fn attempt(
             reply.error(&Redirect::TryAgain.to_string());
         }
         Handler::Keyspace(_) if spec.group == Group::Search => {
-            return search::run(batch, Command { spec, args, slot }, Mode::AtOnce(sender, held), reply);
+            return (
+                Flow::Done,
+                search::run_at_once(batch, Command { spec, args, slot }, sender, held, reply),
+            );
         }
         Handler::Keyspace(command) => {
             let mut cx = batch.engine.context(batch.env.thread, batch.env.now);
             cx.hold_back(held);
             cx.keep_expired = keep_expired;
-            run_on_databases(batch.env.thread, &mut cx, db, command, args, reply);
-            if !reply.since(begin).starts_with(b"-") {
+            let outcome = run_on_databases(batch.env.thread, &mut cx, db, command, args, reply);
+            if outcome == Outcome::Done {
                 flush::note(command, node, &batch.session.client);
             }
+            return (Flow::Done, outcome);
         }
         Handler::Node(NodeCommand::Time) => {
             let time = if sender == Sender::Script { batch.script_time() } else { batch.engine.frozen_time };
@@ -197,7 +215,7 @@ fn attempt(
                     reply.rewind(begin);
                     reply.error(&Refusal::NotInTransaction.to_string());
                 }
-                flow @ (Flow::Done | Flow::Close) => return flow,
+                flow @ (Flow::Done | Flow::Close) => return (flow, reply.outcome(begin)),
             }
         }
         // UNWATCH: EXEC has ended the watch already.
@@ -205,7 +223,7 @@ fn attempt(
         // Scripts run no scripts, and those of a transaction have been run elsewhere.
         Handler::Script(_) | Handler::Container => {}
     }
-    Flow::Done
+    (Flow::Done, reply.outcome(begin))
 }
 
 /// Keeps eviction from the keys of all commands of a transaction.
@@ -239,21 +257,4 @@ fn uses_unnamed_keys(spec: &CommandSpec, args: Args<'_>) -> bool {
 
 fn lists_keys(spec: &CommandSpec) -> bool {
     matches!(spec.handler, Handler::Keyspace(_) | Handler::Node(NodeCommand::ClusterGetKeysInSlot))
-}
-
-/// A script may go on to use any string of such a reply as a key.
-#[cold]
-fn spare_listed_keys(thread: &Thread, mut reply: &[u8]) {
-    let in_use = &mut *thread.in_use.borrow_mut();
-    while let Some(end) = reply.iter().position(|&byte| byte == b'\n') {
-        let (line, rest) = reply.split_at(end + 1);
-        let len = line.strip_prefix(b"$").and_then(|len| str::from_utf8(len).ok()?.trim_end().parse().ok());
-        reply = match len.and_then(|len| rest.split_at_checked(len)) {
-            Some((key, rest)) => {
-                in_use.add(&thread.node.engine, key);
-                rest
-            }
-            None => rest,
-        };
-    }
 }

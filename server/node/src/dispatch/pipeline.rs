@@ -10,6 +10,7 @@ use nuthatch_budget::{Demand, SHORT_REPLY};
 use nuthatch_cluster::forwarding::control;
 use nuthatch_engine::OnBusy;
 use nuthatch_proto::command_table::{Flags, Handler};
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
 
 use super::account::{self, Span};
@@ -242,7 +243,7 @@ impl Batch<'_> {
         if let Demand::Granted(bytes) = memory.demand() {
             self.session.client.spend(bytes);
         }
-        headroom::retry_request(memory);
+        self.env.thread.memory.retry(memory);
         let request = Request::alone(args.as_args());
         let (begin, args) = (replies.len(), args.as_args());
         self.tally.counted = false;
@@ -309,10 +310,10 @@ impl Batch<'_> {
         let begin = replies.len();
         let mut most = self.env.replies_max;
         if command.spec.is_repeatable() && BUDGET.process_limit().is_some() {
-            most = most.min(headroom::request(|memory| memory.longest_reply()));
+            most = most.min(self.env.thread.memory.request().longest_reply());
         }
-        let mut reply =
-            reply::bounded(replies, command.spec, self.session.protocol(), most).attaching(attaches);
+        let mut reply = reply::bounded(self.env.thread, replies, command.spec, self.session.protocol(), most)
+            .attaching(attaches);
         let flow = self
             .run_command(command, Origin::Client, &mut reply)
             .unwrap_or_else(|refusal| self.refuse(refusal, Some(command.spec), args, replies));
@@ -360,14 +361,17 @@ impl Batch<'_> {
     fn enter(&mut self, request: &Request, args: Args<'_>, begin: usize, replies: &[u8]) {
         let thread = self.env.thread;
         let is_queued = self.session.multi.queue.is_some();
-        self.engine.ledger.enter(request.spec, args, is_queued, begin, replies, |spec| match spec.handler {
-            // It may have read or written any slot.
-            Handler::Data(_) if thread.node.is_single() && !spec.has_one_key() && args.len() > 2 => {
-                Some(thread.node.effects.log.end())
-            }
-            Handler::Data(_) | Handler::Container => thread.tap.seen(request.slot),
-            Handler::Keyspace(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Node(_) => {
-                Some(thread.node.effects.log.end())
+        let outcome = self.tally.failure.take().unwrap_or(Outcome::Done);
+        self.engine.ledger.enter(request.spec, args, is_queued, outcome, begin..replies.len(), |spec| {
+            match spec.handler {
+                // It may have read or written any slot.
+                Handler::Data(_) if thread.node.is_single() && !spec.has_one_key() && args.len() > 2 => {
+                    Some(thread.node.effects.log.end())
+                }
+                Handler::Data(_) | Handler::Container => thread.tap.seen(request.slot),
+                Handler::Keyspace(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Node(_) => {
+                    Some(thread.node.effects.log.end())
+                }
             }
         });
     }
@@ -382,7 +386,7 @@ impl Batch<'_> {
             args: args.into(),
             began: self.tally.started,
             stake: self.engine.ledger.basis(),
-            memory: headroom::take_request(),
+            memory: self.env.thread.memory.suspend(),
             script: self.env.thread.suspended.outcome.take(),
             _exempt,
         }

@@ -1,70 +1,68 @@
 //! Replies that cannot be sent as they are: those that are too large, and invitations to retry what has already written.
 
+use nuthatch_budget::Shortage;
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, TransactionCommand};
+use nuthatch_proto::memory::Purpose;
+use nuthatch_proto::outcome::{ErrorKind, Outcome};
 use nuthatch_proto::resp::{Attachments, Mark, Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
 
 use super::command::Command;
 use super::env::Env;
-use super::ledger::ELSEWHERE;
-use super::thread::{EngineSide, REPLIES_MAX};
+use super::thread::{EngineSide, REPLIES_MAX, Thread};
 use crate::clients::{Limit, pushes};
 use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::session::Session;
 use crate::sys::clock;
-use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::slot_usage::Cost;
 
 /// A writer for one reply of at most `most` bytes.
 #[inline]
 pub(super) fn bounded<'r>(
+    thread: &'r Thread,
     replies: &'r mut Vec<u8>,
     spec: &CommandSpec,
     protocol: Protocol,
     most: usize,
 ) -> ReplyWriter<'r> {
-    let can_grow = match spec.handler {
-        Handler::Data(_) => return for_data(replies, spec, protocol, most),
-        Handler::Keyspace(_) if spec.is_repeatable() => under_locks(true),
+    let purpose = match spec.handler {
+        Handler::Data(_) => return for_data(thread, replies, spec, protocol, most),
+        Handler::Keyspace(_) if spec.is_repeatable() => Purpose::ReadReply,
         Handler::Transaction(TransactionCommand::Exec) | Handler::Script(_) | Handler::Keyspace(_) => {
-            |bytes| headroom::reserve(bytes, OnShortage::Evict).is_ok()
+            Purpose::AtomicReply
         }
-        Handler::Transaction(_) | Handler::Node(_) | Handler::Container => |bytes| {
-            headroom::reserve(bytes, OnShortage::Retry).is_ok()
-                || headroom::reserve(bytes, headroom::SHORT_WAIT).is_ok()
-        },
+        Handler::Transaction(_) | Handler::Node(_) | Handler::Container => Purpose::NodeReply,
     };
     let end = replies.len().saturating_add(most);
-    ReplyWriter::new(replies, protocol).up_to(end).metered(can_grow)
+    ReplyWriter::new(replies, protocol).up_to(end).metered(thread, purpose)
 }
 
 /// The same for a command on keys.
 #[inline]
 pub(super) fn for_data<'r>(
+    thread: &'r Thread,
     replies: &'r mut Vec<u8>,
     spec: &CommandSpec,
     protocol: Protocol,
     most: usize,
 ) -> ReplyWriter<'r> {
     let end = replies.len().saturating_add(most);
-    ReplyWriter::new(replies, protocol).up_to(end).metered(under_locks(spec.flags.contains(Flags::READONLY)))
+    ReplyWriter::new(replies, protocol)
+        .up_to(end)
+        .metered(thread, under_locks(spec.flags.contains(Flags::READONLY)))
 }
 
 /// How a reply grows under a slot's lock, where the thread must not block.
 #[inline]
-pub(super) fn under_locks(is_repeatable: bool) -> fn(usize) -> bool {
-    if is_repeatable {
-        |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok()
-    } else {
-        |bytes| headroom::reserve(bytes, OnShortage::Overdraw).is_ok()
-    }
+pub(super) fn under_locks(is_repeatable: bool) -> Purpose {
+    if is_repeatable { Purpose::ReadReply } else { Purpose::WriteReply }
 }
 
 /// Turns an error after which clients repeat the request into a plain one.
 pub(super) fn forbid_retry(reply: &mut ReplyWriter<'_>, begin: Mark) {
-    if let [b'-', error @ ..] = reply.since(begin)
-        && let Some(cause) = ELSEWHERE.iter().find_map(|code| error.strip_prefix(*code))
+    if reply.outcome(begin) == Outcome::Failed(ErrorKind::Redirect)
+        && let Some(cause) = reply.last_error().splitn(2, |&byte| byte == b' ').nth(1)
     {
         // Some clients search the whole text for the code, so it is left out.
         let error =
@@ -89,7 +87,8 @@ pub(super) fn complete(
     if reply.is_cut() {
         if flow == Flow::Done
             && command.spec.is_repeatable()
-            && retry_for_memory(session, begin, reply) == Flow::Retry
+            && let Some(needed) = reply.shortage(begin)
+            && retry_for_memory(env.thread, session, needed, begin, reply) == Flow::Retry
         {
             return Flow::Retry;
         }
@@ -103,9 +102,15 @@ pub(super) fn complete(
 
 /// A command has failed for lack of memory, and changed nothing. Takes its reply back if it can wait and run again.
 #[cold]
-pub(super) fn retry_for_memory(session: &Session, begin: Mark, reply: &mut ReplyWriter<'_>) -> Flow {
+pub(super) fn retry_for_memory(
+    thread: &Thread,
+    session: &Session,
+    needed: usize,
+    begin: Mark,
+    reply: &mut ReplyWriter<'_>,
+) -> Flow {
     let cut_reply = reply.is_cut().then(|| reply.since(begin).len());
-    if !headroom::request(|memory| memory.plan_retry(cut_reply, clock::since_epoch())) {
+    if !thread.memory.request().plan_retry(Shortage { needed }, cut_reply, clock::since_epoch()) {
         return Flow::Done;
     }
     reply.rewind(begin);
@@ -115,13 +120,16 @@ pub(super) fn retry_for_memory(session: &Session, begin: Mark, reply: &mut Reply
 /// Does that for a script or transaction that was refused memory before its first write.
 #[inline]
 pub(super) fn restart_if_short(
+    thread: &Thread,
     session: &Session,
     begin: Mark,
     flow: Flow,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    if flow == Flow::Done && headroom::must_restart() {
-        retry_for_memory(session, begin, reply)
+    if flow == Flow::Done
+        && let Some(shortage) = thread.memory.restart_cause()
+    {
+        retry_for_memory(thread, session, shortage.needed, begin, reply)
     } else {
         flow
     }

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use nuthatch_proto::command_table::DataCommand;
-use nuthatch_proto::resp::ReplyWriter;
+use nuthatch_proto::resp::{Mark, ReplyWriter};
 
 use super::batch::Batch;
 use super::command::{Command, Origin};
@@ -59,12 +59,12 @@ pub(super) fn run(
     if is_tracked {
         track::after_command(batch.env.thread, batch.session, spec, flow);
     }
-    audit::command(&batch.env.thread.node, batch.session, spec, args, flow, reply.since(begin));
+    audit::command(&batch.env.thread.node, batch.session, spec, args, flow, reply.outcome(begin));
     if let Some(nested) = nested {
-        nested.end(batch, command, origin.sender(), flow, reply.since(begin));
+        nested.end(batch, command, origin.sender(), flow, reply, begin);
     } else {
         flow = reply::complete(&batch.env, batch.session, batch.engine, command, flow, begin, reply);
-        batch.account().finish(command, flow, reply.since(begin));
+        batch.account().finish(command, flow, reply, begin);
     }
     Ok(flow)
 }
@@ -87,12 +87,18 @@ pub(super) fn run_fast(
             return batch.refuse(refusal, Some(command.spec), command.args, replies);
         }
     }
-    let mut reply = reply::for_data(replies, command.spec, batch.session.protocol(), batch.env.replies_max)
-        .attaching(batch.may_attach());
+    let mut reply = reply::for_data(
+        batch.env.thread,
+        replies,
+        command.spec,
+        batch.session.protocol(),
+        batch.env.replies_max,
+    )
+    .attaching(batch.may_attach());
     let begin = reply.mark();
     let flow = execute::data(batch, command, data, &mut reply);
     let flow = reply::complete(&batch.env, batch.session, batch.engine, command, flow, begin, &mut reply);
-    batch.account().finish(command, flow, reply.since(begin));
+    batch.account().finish(command, flow, &reply, begin);
     flow
 }
 
@@ -115,13 +121,20 @@ impl Nested {
         command: Command<'_>,
         sender: Sender,
         flow: Flow,
-        reply: &[u8],
+        reply: &ReplyWriter<'_>,
+        begin: Mark,
     ) {
         if flow.is_deferred() {
             return;
         }
-        batch.account().nested(command, self.started, sender, flow, reply);
+        batch.account().nested(command, self.started, sender, flow, reply, begin);
         let changed = batch.env.thread.counters.effects() != self.effects;
-        batch.engine.ledger.enter_within(&batch.session.client, command.spec, command.args, reply, changed);
+        batch.engine.ledger.enter_within(
+            &batch.session.client,
+            command.spec,
+            command.args,
+            reply.outcome(begin),
+            changed,
+        );
     }
 }

@@ -36,26 +36,21 @@ impl Batch<'_> {
     fn go_on(&mut self, runner: &mut Runner, work: &mut Work) -> Flow {
         let mut replies = std::mem::take(&mut work.reply);
         let most = self.env.replies_max.saturating_sub(replies.len());
-        let mut reply = bounded(&mut replies, work.spec, self.session.protocol(), most);
+        let mut reply = bounded(self.env.thread, &mut replies, work.spec, self.session.protocol(), most);
         let begin = reply.mark();
-        runner.limit_heap(&self.engine.settings);
+        runner.limit_heap(&self.env.thread.memory, &self.engine.settings);
         let mut flow = self.interpret(runner, None, &mut reply);
         if flow != Flow::Suspended {
             if work.writes {
                 forbid_retry(&mut reply, begin);
             }
             let script = Command { spec: work.spec, args: work.args.as_args(), slot: NO_SLOT };
-            Nested::at(self.env.thread, work.started).end(
-                self,
-                script,
-                Sender::Client,
-                flow,
-                reply.since(begin),
-            );
+            Nested::at(self.env.thread, work.started).end(self, script, Sender::Client, flow, &reply, begin);
             let left;
             (flow, left) = self.run_all(&work.rest, work.writes, Scope::Scripts(runner), &mut reply);
             if flow == Flow::Suspended {
-                *work = Work::transaction(left, work.writes, Vec::new(), work.is_cut);
+                *work =
+                    Work::transaction(&self.env.thread.memory, left, work.writes, Vec::new(), work.is_cut);
             }
         }
         work.is_cut |= reply.is_cut();
@@ -99,7 +94,7 @@ impl Job {
         // The global lock backs off while a script is suspended.
         batch.env.guard.get_or_insert_with(|| thread.seat.turn());
         batch.restore(conditions);
-        headroom::resume_request(memory);
+        thread.memory.resume(memory);
         thread.in_use.replace(in_use);
         let together = thread.tap.gather();
         thread.tap.take_up(gathered);
@@ -111,7 +106,7 @@ impl Job {
             receipt::release_messages(thread, batch.session);
             let gathered = thread.tap.set_aside();
             let in_use = thread.in_use.take();
-            let memory = headroom::take_request();
+            let memory = thread.memory.suspend();
             drop(batch);
             return Some(Self {
                 runner,
@@ -127,14 +122,15 @@ impl Job {
             });
         }
         let cut_reply = work.is_cut.then_some(work.reply.len());
-        let restarts = headroom::must_restart()
-            && headroom::request(|memory| memory.plan_retry(cut_reply, clock::since_epoch()));
+        let restarts = thread.memory.restart_cause().is_some_and(|shortage| {
+            thread.memory.request().plan_retry(shortage, cut_reply, clock::since_epoch())
+        });
         let flow = if restarts { Flow::Retry } else { flow };
         if restarts {
             work.reply = Vec::new();
             work.is_cut = false;
         }
-        let memory = headroom::take_request();
+        let memory = thread.memory.suspend();
         receipt::end_with(thread, batch.session, (!work.is_cut).then_some(&work.reply));
         drop(together);
         let (mut replies, protocol) = (work.reply, batch.session.protocol());

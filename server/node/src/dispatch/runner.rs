@@ -12,6 +12,7 @@ use nuthatch_engine::{Conflict, Reservation};
 use nuthatch_lua::{Progress, Retention, Script, Scripts, Source, Vm};
 use nuthatch_proto::slot::Slot;
 
+use super::meter::Meter;
 use super::refusal::Full;
 use crate::state::Node;
 use crate::sys::headroom::OnShortage;
@@ -114,14 +115,15 @@ impl Runner {
         }))
     }
 
-    pub(super) fn limit_heap(&mut self, settings: &Settings) {
+    pub(super) fn limit_heap(&mut self, memory: &Rc<Meter>, settings: &Settings) {
         // The interpreter aborts if the allocator fails. Its buffers and the reply each need as much again as the heap.
         let available = headroom::available_in_system().saturating_add(self.vm.memory());
         let least = HEAP_MIN.min(available / 3 * 2).max(HEAP_MIN / 4);
         let most = (available / 3).max(least).min(BUDGET.share(Share::Request).max(HEAP_MIN / 4));
 
-        self.vm.meter_growth(|bytes| {
-            headroom::growth() + bytes <= HEAP_MIN / 4 || headroom::reserve(bytes, OnShortage::Evict).is_ok()
+        let memory = Rc::clone(memory);
+        self.vm.meter_growth(move |bytes| {
+            memory.growth() + bytes <= HEAP_MIN / 4 || memory.reserve(bytes, OnShortage::Evict).is_ok()
         });
         // In steps, so that it seldom changes.
         self.vm.set_limit(settings.lua_memory_limit.min(most & !((1 << 20) - 1)));

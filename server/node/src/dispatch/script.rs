@@ -29,6 +29,7 @@ use super::job::Work;
 use super::reply::{forbid_retry, restart_if_short};
 use super::route::{self, Unserved};
 use super::runner::{Isolation, Runner};
+use super::thread::Thread;
 use super::{account, execute, nested, receipt, track};
 use crate::clients::monitors::Sender;
 use crate::state::deferral::{Blocker, Condition, Flow};
@@ -69,7 +70,7 @@ impl Batch<'_> {
             // The link to a primary has no task that could resume a script.
             runner.isolation = Isolation::GlobalLock { may_suspend: false };
             self.freeze_time();
-            headroom::request(|memory| memory.note_write());
+            thread.memory.request().note_write();
             let run = || {
                 let flow = self.run_isolated(&mut runner, command, args, reply);
                 // Only the global lock protects its slots.
@@ -86,11 +87,11 @@ impl Batch<'_> {
             let flow = execute::serve(self, reply, |batch, reply| {
                 batch.reserve_and_run(&mut runner, command, request, reply)
             });
-            restart_if_short(self.session, begin, flow, reply)
+            restart_if_short(thread, self.session, begin, flow, reply)
         };
         if flow == Flow::Suspended {
             // The job and the waiting connection each keep the arguments.
-            let _ = headroom::reserve(2 * args.bytes(), OnShortage::Evict);
+            thread.memory.reserve(2 * args.bytes(), OnShortage::Evict).unwrap_or_else(headroom::log_overrun);
             return self.suspend(runner, Work::script(spec, args, self.tally.started));
         }
         receipt::end(thread, self.session, reply, begin);
@@ -123,7 +124,7 @@ impl Batch<'_> {
         self.freeze_time();
         nested::spare_keys(self.env.thread, runner.reservation.held(), request.spec, request.args);
         let flow = self.start(runner, prepared, request.args, reply);
-        self.session.asking |= asking && headroom::must_restart();
+        self.session.asking |= asking && self.env.thread.memory.must_restart();
         Ok(flow)
     }
 
@@ -149,7 +150,7 @@ impl Batch<'_> {
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
         if command == ScriptCommand::Load {
-            load(&self.env.thread.node, &self.engine.settings, runner, args, reply);
+            load(self.env.thread, &self.engine.settings, runner, args, reply);
             return Flow::Done;
         }
         match prepare(&self.env, self.session, self.engine, runner, command, args) {
@@ -198,7 +199,8 @@ impl Batch<'_> {
         invocation: Option<Invocation<'_>>,
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
-        let (node, begin) = (&self.env.thread.node, reply.mark());
+        let Thread { node, memory, tap, .. } = self.env.thread;
+        let begin = reply.mark();
         // Other threads would evict keys for the script's garbage.
         let _growth = allocator::exempt_growth();
         let executing = mem::replace(&mut self.session.executing, true);
@@ -210,21 +212,22 @@ impl Batch<'_> {
         };
         self.session.executing = executing;
         let Outcome::Done { counted } = outcome else {
-            headroom::begin_exemption();
+            memory.begin_exemption();
             runner.account(&node.scripts);
             return Flow::Suspended;
         };
         if rules.has_effects {
-            let _ = headroom::reserve(self.env.thread.tap.final_copies(), OnShortage::Evict);
+            memory.reserve(tap.final_copies(), OnShortage::Evict).unwrap_or_else(headroom::log_overrun);
             forbid_retry(reply, begin);
         }
-        self.tally.is_script_error = !rules.was_redirected && account::is_redirection(reply.since(begin));
+        self.tally.is_script_error = !rules.was_redirected && reply.outcome(begin).is_redirection();
         if node.scripts.running.is_stopped() {
             // It may have been cut short.
             node.effects.close();
         }
         progress.end();
-        (self.session.db, self.tally.error_counted) = (rules.db, counted && !headroom::must_restart());
+        self.session.db = rules.db;
+        self.tally.error_counted = counted && !memory.must_restart();
         runner.tidy(&node.scripts);
         Flow::Done
     }

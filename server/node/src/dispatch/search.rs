@@ -14,6 +14,7 @@ use nuthatch_budget::RESERVED_FROM;
 use nuthatch_engine::{Conflict, Context, Documents, Engine, HeldBack};
 use nuthatch_proto::command_table::{DataCommand, Flags};
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
@@ -36,7 +37,7 @@ use crate::sys::allocator;
 
 /// Whether a request may wait.
 #[derive(Clone, Copy)]
-pub(super) enum Mode<'h> {
+enum Mode<'h> {
     InSteps,
     /// It belongs to a transaction, a script or a primary's stream.
     AtOnce(Sender, Option<&'h HeldBack>),
@@ -62,34 +63,43 @@ impl From<Refusal> for Stop {
     }
 }
 
-pub(super) fn run(
-    batch: &mut Batch<'_>,
-    command: Command<'_>,
-    mode: Mode<'_>,
-    reply: &mut ReplyWriter<'_>,
-) -> Flow {
+pub(super) fn run_in_steps(batch: &mut Batch<'_>, command: Command<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let mut search = match batch.session.wait.progress.take() {
         Some(Progress::Search(search)) => search,
         _ => Box::new(Search::new(batch.tally.started)),
     };
-    match (advance(batch, &mut search, command, mode, reply), mode) {
-        (Ok(()), _) => {}
-        (Err(Stop::Fail(error)), _) => reply.error(&error),
-        (Err(Stop::Wait(_) | Stop::Remote), Mode::AtOnce(..)) => reply.error(&Redirect::TryAgain.to_string()),
-        (Err(Stop::Wait(condition)), Mode::InSteps) => {
+    match advance(batch, &mut search, command, Mode::InSteps, reply) {
+        Ok(()) => {}
+        Err(Stop::Fail(error)) => reply.error(&error),
+        Err(Stop::Wait(condition)) => {
             batch.session.wait.progress = Some(Progress::Search(search));
             return batch.session.retry(condition);
         }
-        (Err(Stop::Remote), Mode::InSteps) => {
+        Err(Stop::Remote) => {
             batch.session.wait.progress = Some(Progress::Search(search));
             return batch.session.defer(Deferral::Finish(deferral::Task::RemoteSearch, Rules::Work));
         }
     }
-    if let Mode::InSteps = mode {
-        // The slow log gets the time of all steps.
-        batch.tally.started = search.began;
-    }
+    // The slow log gets the time of all steps.
+    batch.tally.started = search.began;
     Flow::Done
+}
+
+pub(super) fn run_at_once(
+    batch: &mut Batch<'_>,
+    command: Command<'_>,
+    sender: Sender,
+    held: Option<&HeldBack>,
+    reply: &mut ReplyWriter<'_>,
+) -> Outcome {
+    let begin = reply.mark();
+    let mut search = Search::new(batch.tally.started);
+    match advance(batch, &mut search, command, Mode::AtOnce(sender, held), reply) {
+        Ok(()) => return Outcome::Done,
+        Err(Stop::Fail(error)) => reply.error(&error),
+        Err(Stop::Wait(_) | Stop::Remote) => reply.error(&Redirect::TryAgain.to_string()),
+    }
+    if let Need::Memory(needed) = search.stepper.need { Outcome::Short(needed) } else { reply.outcome(begin) }
 }
 
 fn advance(
@@ -383,5 +393,6 @@ fn delete(engine: &Engine, cx: &mut Context<'_>, db: usize, key: &[u8]) -> Resul
     let reply = &mut ReplyWriter::new(&mut unused, Protocol::Resp2);
     engine
         .execute(cx, db, DataCommand::Unlink, args.as_args(), Slot::of_key(key), reply)
-        .map_err(|_| Halt::Reserved)
+        .map_err(|_| Halt::Reserved)?;
+    Ok(())
 }

@@ -13,12 +13,14 @@ use nuthatch_cluster::forwarding::entry::Routes;
 use nuthatch_config::{Config, Settings};
 use nuthatch_engine::{Chart, Context, KeysInUse, Rng, Seat, SharedRequest, Stats};
 use nuthatch_proto::ids::{LogIndex, Timestamp};
+use nuthatch_proto::memory::{Memory, Purpose};
 use nuthatch_proto::resp::Attachments;
 
 use super::gather::Gather;
 use super::intake::Intake;
 use super::job::Suspended;
 use super::ledger::Ledger;
+use super::meter::Meter;
 use super::runner::Runners;
 use super::scheduler::Scheduler;
 use super::shedding::Shedding;
@@ -29,7 +31,7 @@ use crate::state::Node;
 use crate::state::deferral::Flow;
 use crate::state::stepper::queue::{Queue, Work};
 use crate::sys::data_clock::Offsets;
-use crate::sys::headroom::{self, OnShortage};
+use crate::sys::headroom::{self, OnShortage, ThisThread};
 use crate::sys::memory::BUDGET;
 use crate::telemetry::counters::ThreadCounters;
 
@@ -55,8 +57,12 @@ pub(crate) struct Thread {
     pub(crate) scheduler: Scheduler,
     pub(crate) shedding: Shedding,
     pub(crate) routes: RefCell<Option<Rc<Routes>>>,
+    /// The running request's. Its interpreters share it.
+    pub(super) memory: Rc<Meter>,
     /// Of the running script or transaction.
     pub(crate) in_use: RefCell<KeysInUse>,
+    /// Present while a script's command may list keys.
+    pub(super) listed: RefCell<Option<KeysInUse>>,
     /// When expiry last skipped a busy slot.
     pub(crate) expiry_skipped: Cell<Option<Instant>>,
     /// The long KEYS commands and the queries that read this node's data, and the queries that ask the shards.
@@ -83,7 +89,9 @@ impl Thread {
             scheduler: Scheduler::default(),
             shedding: Shedding::default(),
             routes: RefCell::default(),
+            memory: Rc::default(),
             in_use: RefCell::default(),
+            listed: RefCell::default(),
             expiry_skipped: Cell::default(),
             scans: Queue::new(Work::Scan),
             forwarded_queries: Queue::new(Work::Forward),
@@ -97,7 +105,7 @@ impl Thread {
     pub(super) fn end_atomic(&self, flow: Flow) {
         self.in_use.borrow_mut().clear();
         if flow != Flow::Retry {
-            headroom::end_request();
+            self.memory.end_request();
         }
     }
 
@@ -117,6 +125,44 @@ impl Thread {
     pub(crate) fn served_slots(&self) -> Option<u64> {
         let engine = &self.node.engine;
         if engine.is_passive() { None } else { self.routes().served(|slot| engine.serves(slot)) }
+    }
+}
+
+impl Memory for Thread {
+    fn reserve(&self, bytes: usize, purpose: Purpose) -> Result<(), usize> {
+        let memory = &self.memory;
+        let result = match purpose {
+            // The append log makes another copy.
+            Purpose::Result if self.node.effects.disk.is_logging() => {
+                memory.reserve(bytes.saturating_add(bytes / 8 * 5), OnShortage::Retry)
+            }
+            Purpose::Result | Purpose::ReadReply => memory.reserve(bytes, OnShortage::Retry),
+            Purpose::WriteReply => memory.reserve(bytes, OnShortage::Overdraw),
+            Purpose::AtomicReply => memory.reserve(bytes, OnShortage::Evict),
+            Purpose::NodeReply => memory
+                .reserve(bytes, OnShortage::Retry)
+                .or_else(|_| memory.reserve(bytes, headroom::SHORT_WAIT)),
+        };
+        result.map_err(|shortage| shortage.needed)
+    }
+
+    fn announce(&self, most: usize, exact: &dyn Fn() -> usize) -> Result<(), usize> {
+        // A reply's buffer has up to a quarter to spare.
+        let padded = |bytes: usize| bytes + bytes / 4;
+        if padded(most) <= BUDGET.unreserved() as usize {
+            return Ok(());
+        }
+        let bytes = padded(exact());
+        if bytes < headroom::LARGE {
+            return Ok(());
+        }
+        self.memory.request().announce(bytes, &mut ThisThread::default()).map_err(|shortage| shortage.needed)
+    }
+
+    fn note_listed(&self, key: &[u8]) {
+        if let Some(listed) = &mut *self.listed.borrow_mut() {
+            listed.add(&self.node.engine, key);
+        }
     }
 }
 
@@ -220,12 +266,7 @@ impl EngineSide {
             .clock
             .context(now, tap, &mut self.stats, &mut self.rng)
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
-        cx.can_allocate = match thread.node.effects.disk.is_logging() {
-            _ if sees_expired => |bytes| headroom::reserve(bytes, OnShortage::Exceed).is_ok(),
-            // The engine asks for a result and one copy. The append log makes another.
-            true => |bytes| headroom::reserve(bytes.saturating_add(bytes / 8 * 5), OnShortage::Retry).is_ok(),
-            false => |bytes| headroom::reserve(bytes, OnShortage::Retry).is_ok(),
-        };
+        cx.memory = thread;
         cx.request = self.request.as_ref();
         cx.report_reads(thread.node.effects.is_recorded());
         cx.no_touch = no_touch;

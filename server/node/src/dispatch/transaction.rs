@@ -33,12 +33,12 @@ use super::route::queue::may_buffer;
 use super::route::{self, Unserved};
 use super::runner::Isolation;
 use super::thread::EngineSide;
-use super::{account, execute, nested, receipt, reject, request};
+use super::{execute, nested, receipt, reject, request};
 use crate::admin;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::queue::{NO_SLOT, Queue, Queued};
 use crate::state::session::{Replies, Session};
-use crate::sys::headroom::{OnShortage, RequestMemory};
+use crate::sys::headroom::OnShortage;
 use crate::sys::workers::RELEASED;
 use crate::sys::{clock, headroom};
 
@@ -159,7 +159,7 @@ impl<'a> Batch<'a> {
                 self.session.multi.queue = Some(queue);
                 return flow;
             }
-            if self.session.client.forwarded.is_some() && account::is_redirection(reply.since(begin)) {
+            if self.session.client.forwarded.is_some() && reply.outcome(begin).is_redirection() {
                 // Its watched keys may move to the next primary.
                 return flow;
             }
@@ -183,7 +183,7 @@ impl<'a> Batch<'a> {
         let mut locks = Locks::Held(transaction);
         let (flow, _) =
             self.run_all(&queue.commands, queue.writes(), Scope::Locks(&mut locks, &queue.commands), reply);
-        let flow = restart_if_short(self.session, begin, flow, reply);
+        let flow = restart_if_short(thread, self.session, begin, flow, reply);
         receipt::end(thread, self.session, reply, begin);
         drop(together);
         let cx = &mut self.engine.context(thread, self.env.now);
@@ -255,7 +255,7 @@ impl<'a> Batch<'a> {
             receipt::begin(thread, self.session);
             nested::spare_queue(thread, &held, &queue.commands);
             let (flow, _) = self.run_all(&queue.commands, queue.writes(), Scope::Alone(&held), reply);
-            let flow = restart_if_short(self.session, begin, flow, reply);
+            let flow = restart_if_short(thread, self.session, begin, flow, reply);
             receipt::end(thread, self.session, reply, begin);
             drop(together);
             // For its commands time stood still, however long they took; not for those who waited for them.
@@ -288,10 +288,19 @@ impl<'a> Batch<'a> {
         receipt::begin(thread, self.session);
         nested::spare_queue(thread, runner.reservation.held(), &queue.commands);
         let (flow, left) = self.run_all(&queue.commands, queue.writes(), Scope::Scripts(&mut runner), reply);
-        let flow = restart_if_short(self.session, begin, flow, reply);
+        let flow = restart_if_short(thread, self.session, begin, flow, reply);
         if flow == Flow::Suspended {
-            let _ = headroom::reserve(reply.len_since(begin), OnShortage::Evict);
-            let work = Work::transaction(left, queue.writes(), reply.since(begin).to_vec(), reply.is_cut());
+            thread
+                .memory
+                .reserve(reply.len_since(begin), OnShortage::Evict)
+                .unwrap_or_else(headroom::log_overrun);
+            let work = Work::transaction(
+                &thread.memory,
+                left,
+                queue.writes(),
+                reply.since(begin).to_vec(),
+                reply.is_cut(),
+            );
             reply.refuse(begin);
             reply.rewind(begin);
             return self.suspend(runner, work);
@@ -342,7 +351,7 @@ impl<'a> Batch<'a> {
             }
             if next == Flow::Suspended {
                 // The connection has given up the queue, so the transaction cannot run again.
-                headroom::request(RequestMemory::note_write);
+                self.env.thread.memory.request().note_write();
                 return (next, &commands[index..]);
             }
             silence_part(self.session, begin, reply);
@@ -356,7 +365,7 @@ impl<'a> Batch<'a> {
             }
         }
         let thread = self.env.thread;
-        nested::obtain(thread, &mut origin, thread.tap.final_copies());
+        nested::obtain(thread, &mut origin, thread.tap.final_copies()).unwrap_or_else(headroom::log_overrun);
         (flow, &[])
     }
 }

@@ -23,7 +23,6 @@ use super::Effects;
 use super::invalidator::Invalidator;
 use crate::effects::log::lane::Lane;
 use crate::sys::headroom::{self, OnShortage};
-use crate::sys::memory::BUDGET;
 use crate::telemetry::counters::ThreadCounters;
 
 /// What changes more than so many bytes of records is not kept together.
@@ -217,7 +216,7 @@ impl Tap {
             return;
         }
         // The record is written either way, and `pass_on` checks for Redis replicas.
-        let _ = headroom::reserve(effect.weight(), OnShortage::Overdraw);
+        headroom::reserve(effect.weight(), OnShortage::Overdraw).unwrap_or_else(headroom::log_overrun);
         if self.effects.is_recorded() && self.joined.load(Ordering::Relaxed) > 0 {
             let mut gathered = self.gathered.lock();
             self.has_gathered.store(true, Ordering::Relaxed);
@@ -228,7 +227,7 @@ impl Tap {
                 if len >= headroom::LARGE
                     && let Some(size) = gathered.records.growth_for(effect)
                 {
-                    let _ = headroom::reserve(size - len, OnShortage::Overdraw);
+                    headroom::reserve(size - len, OnShortage::Overdraw).unwrap_or_else(headroom::log_overrun);
                 }
                 gathered.records.push(db, slot, effect);
             }
@@ -303,12 +302,6 @@ impl EffectSink for Tap {
         self.effects.is_heard()
     }
 
-    fn must_wait_for(&self, most: usize, exact: &dyn Fn() -> usize) -> bool {
-        // A reply's buffer has up to a quarter to spare.
-        let padded = |bytes: usize| bytes + bytes / 4;
-        padded(most) > BUDGET.unreserved() as usize && headroom::must_wait_for(padded(exact()))
-    }
-
     #[inline]
     fn join(&self) {
         let joined = self.joined.load(Ordering::Relaxed);
@@ -323,7 +316,8 @@ impl EffectSink for Tap {
             self.has_gathered.store(false, Ordering::Relaxed);
             let mut gathered = self.gathered.lock();
             if self.effects.disk.is_logging() {
-                let _ = headroom::reserve(gathered.records.len(), OnShortage::Overdraw);
+                headroom::reserve(gathered.records.len(), OnShortage::Overdraw)
+                    .unwrap_or_else(headroom::log_overrun);
             }
             match self.effects.is_closed() {
                 true => *gathered = Group::default(),
@@ -445,7 +439,7 @@ mod tests {
             let mut reply = Vec::new();
             let mut reply = ReplyWriter::new(&mut reply, Protocol::Resp2);
             let ran = engine.execute(&mut cx, 0, command, args.as_args(), Slot::of_key(b"a"), &mut reply);
-            assert_eq!(ran, Ok(()));
+            assert_eq!(ran, Ok(nuthatch_proto::outcome::Outcome::Done));
             let seen = watched.1.into_inner();
             assert!(seen.len() >= 2 && seen.iter().all(|end| *end == from), "{command:?}: {seen:?}");
             let end = effects.log.end();

@@ -95,7 +95,9 @@ impl IoThread {
                 node.cluster.as_ref().map(MetadataHandle::replication),
                 Arc::clone(&node.effects),
             );
-            let thread = Rc::new(Thread { waiting, ..Thread::new(node, seed) });
+            let mut thread = Thread::new(node, seed);
+            thread.waiting = waiting;
+            let thread = Rc::new(thread);
             thread.scratch.borrow_mut().window.renames = thread.node.config.declared().renames.clone();
             let shown = (Arc::clone(&thread.counters), Arc::clone(&count));
             thread.node.telemetry.io_threads.lock().insert(index, shown);

@@ -102,19 +102,19 @@ pub(crate) enum Link {
 }
 
 /// What a command's own task works with.
-pub(crate) struct TaskCall<'a> {
+pub(crate) struct TaskCall<'a, 'w> {
     pub(crate) node: &'a Arc<Node>,
     pub(crate) waiting: &'a Waiting,
     pub(crate) session: &'a mut Session,
     pub(crate) args: Args<'a>,
-    pub(crate) reply: ReplyWriter<'a>,
+    pub(crate) reply: &'a mut ReplyWriter<'w>,
 }
 
 type TaskFuture<'a> = Pin<Box<dyn Future<Output = Flow> + 'a>>;
 
 /// The rest of a command. A new command supplies its [own](Self::own); the other variants need the thread or its links.
 pub(crate) enum Task {
-    Own(Box<dyn FnOnce(TaskCall<'_>) -> TaskFuture<'_> + Send>),
+    Own(Box<dyn for<'a> FnOnce(TaskCall<'a, '_>) -> TaskFuture<'a> + Send>),
     Migrate,
     /// The search for the receipts of a forwarded client's attempt.
     Receipts,
@@ -127,7 +127,7 @@ pub(crate) enum Task {
 }
 
 impl Task {
-    pub(crate) fn own(task: impl AsyncFnOnce(TaskCall<'_>) -> Flow + Send + 'static) -> Self {
+    pub(crate) fn own(task: impl AsyncFnOnce(TaskCall<'_, '_>) -> Flow + Send + 'static) -> Self {
         Self::Own(Box::new(move |call| Box::pin(async move { task(call).await })))
     }
 }

@@ -178,7 +178,7 @@ impl Session {
     pub(crate) fn finish(
         &self,
         rules: Rules,
-        task: impl AsyncFnOnce(TaskCall<'_>) -> Flow + Send + 'static,
+        task: impl AsyncFnOnce(TaskCall<'_, '_>) -> Flow + Send + 'static,
     ) -> Flow {
         self.defer(Deferral::Finish(Task::own(task), rules))
     }

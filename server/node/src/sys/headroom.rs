@@ -1,18 +1,15 @@
-//! The memory of the request that a thread is running.
+//! How much a thread may allocate, and the promises that it gets before a large allocation.
 //!
-//! The engine and the interpreter ask for memory through plain function pointers, so the request lends its [`RequestMemory`] to the
-//! thread while it runs. A request that waits, or whose script is suspended, takes it back.
+//! A promise belongs to the thread, because the allocator uses it up. What belongs to a request is in its [`RequestMemory`].
 
-use std::cell::RefCell;
 use std::thread;
 use std::time::Duration;
 
 use nuthatch_budget::{Admission, BLOCK_TIMEOUT, EVICTION_TIMEOUT, Share, Shortage};
 pub(crate) use nuthatch_budget::{LARGE, OnShortage};
 
-use super::allocator::{self, ExemptGrowth};
 use super::memory::{self, BUDGET, Host};
-use super::{clock, slabs};
+use super::{allocator, clock, slabs};
 
 /// For a thread that serves clients or renews a lease.
 pub(crate) const SHORT_WAIT: OnShortage = OnShortage::Wait(EVICTION_TIMEOUT);
@@ -31,23 +28,11 @@ pub(crate) type RequestMemory = nuthatch_budget::RequestMemory<'static, Host>;
 /// See [`nuthatch_budget::Thread::evict`].
 pub(crate) type Evictor = Box<dyn FnMut(bool) -> bool>;
 
-struct Running {
-    /// Absent until the request needs it.
-    memory: Option<RequestMemory>,
-    /// The request may yet fail, so `maxmemory` evicts no key for its growth.
-    exempt: Option<ExemptGrowth>,
-    thread: ThisThread,
+/// The calling thread, as the budget sees it.
+#[derive(Default)]
+pub(crate) struct ThisThread {
+    pub(crate) evictor: Option<Evictor>,
 }
-
-struct ThisThread {
-    evictor: Option<Evictor>,
-}
-
-impl Running {
-    const IDLE: Self = Self { memory: None, exempt: None, thread: ThisThread { evictor: None } };
-}
-
-thread_local!(static RUNNING: RefCell<Running> = const { RefCell::new(Running::IDLE) });
 
 impl nuthatch_budget::Thread for ThisThread {
     fn promised(&self) -> usize {
@@ -88,7 +73,8 @@ pub(crate) fn new_request() -> RequestMemory {
     RequestMemory::new(&BUDGET)
 }
 
-/// Has so many bytes promised to this thread, until it has allocated them or [releases](release) them.
+/// Has so many bytes promised to this thread, until it has allocated them or their [`Scope`] ends. For shortages that no request
+/// has to know of: a request that would run again or evict asks its own memory.
 #[inline]
 pub(crate) fn reserve(bytes: usize, on_shortage: OnShortage) -> Result<(), Shortage> {
     if bytes < on_shortage.threshold() { Ok(()) } else { reserve_large(bytes, on_shortage) }
@@ -96,94 +82,24 @@ pub(crate) fn reserve(bytes: usize, on_shortage: OnShortage) -> Result<(), Short
 
 #[cold]
 fn reserve_large(bytes: usize, on_shortage: OnShortage) -> Result<(), Shortage> {
-    if matches!(on_shortage, OnShortage::Retry | OnShortage::Evict) {
-        begin_exemption();
-    }
-    with_thread(|memory, thread| memory.reserve(bytes, on_shortage, thread))
+    debug_assert!(!matches!(on_shortage, OnShortage::Retry | OnShortage::Evict), "that needs a request");
+    new_request().reserve(bytes, on_shortage, &mut ThisThread::default())
 }
 
-/// See [`RequestMemory::must_wait_for`].
-pub(crate) fn must_wait_for(bytes: usize) -> bool {
-    bytes >= LARGE && with_thread(|memory, thread| memory.must_wait_for(bytes, thread))
-}
-
-/// See [`RequestMemory::must_restart`].
-#[inline]
-pub(crate) fn must_restart() -> bool {
-    BUDGET.process_limit().is_some() && request(|memory| memory.must_restart())
-}
-
-fn with_thread<R>(work: impl FnOnce(&mut RequestMemory, &mut ThisThread) -> R) -> R {
-    // An eviction reserves for its own records meanwhile.
-    let mut running = RUNNING.replace(Running::IDLE);
-    let outcome = work(running.memory.get_or_insert_with(new_request), &mut running.thread);
-    RUNNING.set(running);
-    outcome
-}
-
-/// Lends out the running request's memory.
-pub(crate) fn request<R>(work: impl FnOnce(&mut RequestMemory) -> R) -> R {
-    RUNNING.with_borrow_mut(|running| work(running.memory.get_or_insert_with(new_request)))
-}
-
-/// By how much the running request has grown since it first asked for much, or since its script began.
-pub(crate) fn growth() -> usize {
-    request(|memory| memory.growth(&ThisThread { evictor: None }))
-}
-
-/// Keeps the thread's exemption, and with it the count of its growth, until the batch ends.
-pub(crate) fn begin_exemption() {
-    RUNNING.with_borrow_mut(|running| _ = running.exempt.get_or_insert_with(allocator::exempt_growth));
-}
-
-/// The running request waits or is suspended.
+/// For a caller that allocates in spite of a shortage, because its work must not fail. The controller then makes up for it.
 #[cold]
-pub(crate) fn take_request() -> RequestMemory {
-    RUNNING.with_borrow_mut(|running| {
-        let mut memory = running.memory.take().unwrap_or_else(new_request);
-        memory.end_slice(&running.thread);
-        memory
-    })
-}
-
-/// A suspended request gets its next time slice.
-pub(crate) fn resume_request(memory: RequestMemory) {
-    RUNNING.with_borrow_mut(|running| {
-        running.memory = Some(memory);
-        running.exempt.get_or_insert_with(allocator::exempt_growth);
-    });
-}
-
-/// A request runs again after a wait.
-pub(crate) fn retry_request(mut memory: RequestMemory) {
-    RUNNING.with_borrow_mut(|running| {
-        memory.begin_attempt(&mut running.thread);
-        running.memory = Some(memory);
-    });
-}
-
-/// What this thread's commands have left counts as data from now on.
-#[inline]
-pub(crate) fn end_exemption() {
-    RUNNING.with_borrow_mut(|running| running.exempt = None);
-}
-
-/// The next request of the batch begins afresh.
-#[inline]
-pub(crate) fn end_request() {
-    RUNNING.with_borrow_mut(|running| running.memory = None);
-}
-
-/// Ends the request, its exemption and the thread's promises. Every batch of commands ends with it.
-#[inline]
-pub(crate) fn release() {
-    RUNNING.with_borrow_mut(|running| (running.memory, running.exempt) = (None, None));
-    drop(Scope(0));
+pub(crate) fn log_overrun(shortage: Shortage) {
+    tracing::debug!(bytes = shortage.needed, "Allocating memory that could not be reserved");
 }
 
 /// When dropped, ends the promises made since [`scope`]. For code outside a batch; not to be held across an await.
 #[derive(Debug)]
 pub(crate) struct Scope(usize);
+
+impl Scope {
+    /// Ends all promises of the thread.
+    pub(crate) const ALL: Self = Self(0);
+}
 
 #[inline]
 pub(crate) fn scope() -> Scope {
@@ -197,10 +113,6 @@ impl Drop for Scope {
             allocator::set_own_reserved(self.0);
         }
     }
-}
-
-pub(crate) fn set_evictor(evictor: Evictor) {
-    RUNNING.with_borrow_mut(|running| running.thread.evictor = Some(evictor));
 }
 
 /// How many more bytes this thread may allocate at once.
@@ -246,5 +158,25 @@ pub(crate) fn pause_applying() {
             return;
         }
         pause();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scope_ends_only_its_own_promises() {
+        let outer = scope();
+        assert_eq!(reserve(LARGE - 1, OnShortage::Fail), Ok(()));
+        assert_eq!(allocator::own_reserved(), 0, "small amounts need no promise");
+        assert_eq!(reserve(LARGE, OnShortage::Fail), Ok(()));
+        let inner = scope();
+        assert_eq!(reserve_for_primary(3 * LARGE), Ok(()));
+        assert_eq!(allocator::own_reserved(), 3 * LARGE, "a promise includes the last one");
+        drop(inner);
+        assert_eq!(allocator::own_reserved(), LARGE);
+        drop(outer);
+        assert_eq!(allocator::own_reserved(), 0);
     }
 }

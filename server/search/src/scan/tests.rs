@@ -172,7 +172,7 @@ impl World {
             .map(|word| if word.contains('[') { word.replace('_', " ") } else { word.to_owned() });
         let args = OwnedArgs::from_iter(words.skip(1).chain(["DIALECT".into(), "2".into()]));
         let parse = if line.starts_with('S') { Request::search } else { Request::aggregate };
-        let limits = Limits { timeout: Duration::MAX, bytes: usize::MAX, can_allocate: |_| true };
+        let limits = Limits { timeout: Duration::MAX, bytes: usize::MAX };
         parse(Arc::clone(self.index.schema()), args.as_args(), limits).expect(line).into()
     }
 

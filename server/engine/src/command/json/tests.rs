@@ -1,6 +1,7 @@
 //! The JSON commands: replies recorded from Redis, overlapping matches, limits and effects.
 
 use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::memory::Purpose;
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::{Protocol, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -202,10 +203,13 @@ fn a_refused_command_builds_no_large_reply() {
         let (handler, slot) = row(args.as_args());
         let (engine, mut cx) = bench.parts();
         let mut out = Vec::new();
-        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2).fallible(|bytes| {
-            assert!(bytes < 2 * trial::MAX_BYTES);
+        let taken = std::cell::Cell::new(0);
+        let memory = |bytes| {
+            taken.set(taken.get() + bytes);
+            assert!(taken.get() < 2 * trial::MAX_BYTES);
             true
-        });
+        };
+        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2).metered(&memory, Purpose::ReadReply);
         engine.execute(&mut cx, 0, handler, args.as_args(), slot, &mut reply).unwrap();
         assert!(out.starts_with(b"-ERR JSON command exceeds the work limit"), "{command:.20}");
     }

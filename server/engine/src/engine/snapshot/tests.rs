@@ -199,7 +199,8 @@ fn block(pair: &mut Pair, blocked: &str) -> Wait {
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         engine.execute_or_wait(cx, 0, (command, words.as_args(), slot), Arc::new(Unread), &mut reply)
     });
-    wait.expect("gates are open").expect("it waits")
+    let Ok(crate::Attempt::Waiting(wait)) = wait else { panic!("it waits") };
+    wait
 }
 
 #[test]

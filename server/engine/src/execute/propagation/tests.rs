@@ -87,7 +87,7 @@ impl Primary {
         let spec = nuthatch_proto::command_table::lookup(args.as_args().at(0)).expect("a command");
         self.with(|engine, cx| match spec.handler {
             Handler::Keyspace(command) => {
-                engine.execute_keyspace(cx, db, command, args.as_args(), &mut reply)
+                engine.execute_keyspace(cx, db, command, args.as_args(), &mut reply);
             }
             Handler::Data(_) => {
                 let (command, slot) = row(args.as_args());

@@ -53,6 +53,7 @@ impl Client {
     fn heard(&self) -> String {
         match self.received.try_recv() {
             Ok(Outcome::Reply(reply)) => printed(&reply),
+            Ok(Outcome::Error(text)) => format!("-{}", String::from_utf8_lossy(&text)),
             Ok(outcome) => format!("{outcome:?}"),
             Err(_) => "nothing".to_owned(),
         }
@@ -70,11 +71,11 @@ fn try_to_wait(bench: &mut Bench, command: &str) -> Result<Client, String> {
     let call = (handler, words.as_args(), slot);
     let mailbox: Arc<dyn Mailbox> = letterbox.clone();
     match engine.execute_or_wait(&mut cx, db, call, mailbox, &mut reply).expect("gates are open") {
-        Some(wait) => {
+        Attempt::Waiting(wait) => {
             assert!(out.is_empty(), "a command that waits has no reply yet");
             Ok(Client { letterbox, received, wait })
         }
-        None => Err(printed(&out)),
+        Attempt::Answered(_) => Err(printed(&out)),
     }
 }
 
@@ -475,7 +476,7 @@ impl<'e> Racer<'e> {
         let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
         let call = (handler, words.as_args(), slot);
         let waits = self.engine.execute_or_wait(&mut cx, 0, call, mailbox, &mut reply);
-        let Some(wait) = waits.expect("gates are open") else { return Some(printed(&out)) };
+        let Attempt::Waiting(wait) = waits.expect("gates are open") else { return Some(printed(&out)) };
         if impatient {
             std::thread::yield_now();
             wait.waiter().end(Outcome::TimedOut);
@@ -484,6 +485,7 @@ impl<'e> Racer<'e> {
         self.engine.leave(wait);
         match outcome {
             Outcome::Reply(reply) => Some(printed(&reply)),
+            Outcome::Error(text) => panic!("{}", text.escape_ascii()),
             Outcome::TimedOut => None,
             Outcome::Unblocked | Outcome::Demoted | Outcome::Moved => panic!("nobody says so"),
         }

@@ -114,9 +114,11 @@ impl Node {
                 let (command, slot) = row(args);
                 if spec.flags.contains(nuthatch_proto::command_table::Flags::BLOCKING) {
                     let asked = (command, args, slot);
-                    engine
-                        .execute_or_wait(cx, db, asked, Arc::new(Silent), &mut reply)
-                        .expect("gates are open")
+                    let attempt = engine.execute_or_wait(cx, db, asked, Arc::new(Silent), &mut reply);
+                    match attempt.expect("gates are open") {
+                        crate::Attempt::Waiting(wait) => Some(wait),
+                        crate::Attempt::Answered(_) => None,
+                    }
                 } else {
                     engine.execute(cx, db, command, args, slot, &mut reply).expect("gates are open");
                     None

@@ -38,6 +38,11 @@ impl KeysInUse {
         self.hashes.insert(engine.hash().of(key) as u32);
     }
 
+    /// Adds the keys of another set.
+    pub fn merge(&mut self, other: Self) {
+        self.hashes.extend(other.hashes);
+    }
+
     /// Adds every key.
     #[inline]
     pub fn add_all(&mut self) {

@@ -204,8 +204,8 @@ pub(in crate::admin) fn defer(command: Command, session: &Session) -> Flow {
     if command == Command::SetUser {
         return session.defer(Deferral::Finish(Task::SetUser, Rules::Work));
     }
-    session.finish(Rules::Work, async move |mut call| {
-        run_in_cluster(command, call.node, &call.session.client, call.args, &[], &mut call.reply).await
+    session.finish(Rules::Work, async move |call| {
+        run_in_cluster(command, call.node, &call.session.client, call.args, &[], call.reply).await
     })
 }
 

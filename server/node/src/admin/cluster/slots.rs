@@ -52,7 +52,7 @@ pub(super) fn get_keys(call: &Call<'_>, reply: &mut ReplyWriter<'_>) -> Result<(
     let count = if is_seen(call, slot) { count.min(KEYS_MAX) } else { 0 };
     let keys = call.report.keys_in_slot(call.db, slot, count);
     reply.array(keys.len());
-    keys.iter().for_each(|key| reply.bulk(key));
+    keys.iter().for_each(|key| reply.key(key));
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 use nuthatch_cluster::topology::{NodeState, SlotRange, TopologyChange};
 use nuthatch_engine::OnBusy;
 use nuthatch_proto::command_table::{CommandSpec, Handler, NodeCommand};
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::Refusal;
@@ -33,7 +34,7 @@ enum Part {
 }
 
 /// Runs the commands that wait, and answers as EXEC does.
-pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, mut reply: ReplyWriter<'_>) {
+pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, reply: &mut ReplyWriter<'_>) {
     let (Some(queue), Some(handle)) = (session.multi.queue.take(), &node.cluster) else { return };
     let view = handle.view();
     let mut parts: Vec<Part> =
@@ -56,7 +57,7 @@ pub(in crate::admin) async fn exec(node: &Node, session: &mut Session, mut reply
             (Part::Refused(refusal), _) => reply.error(&refusal),
             (Part::Change(_) | Part::Nothing, _) => reply.ok(),
         }
-        admin::audit::command(node, session, spec, args, Flow::Done, reply.since(begin));
+        admin::audit::command(node, session, spec, args, Flow::Done, reply.outcome(begin));
     }
     session.end_transaction(&node.engine);
 }
@@ -76,7 +77,11 @@ fn part(node: &Node, session: &mut Session, view: &View, spec: &CommandSpec, arg
     let mut reply = ReplyWriter::new(&mut said, session.protocol());
     let call =
         admin::Call { node, session, now: clock::now(), args, report: &node.engine.report(OnBusy::Wait) };
+    let begin = reply.mark();
     if admin::run(command, call, &mut reply) == Flow::Done {
+        if reply.outcome(begin) != Outcome::Done {
+            return Part::Refused(admin::text(reply.last_error()));
+        }
         return Part::Said(said);
     }
     // One proposal replaces the commands' own tasks.

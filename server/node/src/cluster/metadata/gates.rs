@@ -377,7 +377,7 @@ pub(super) mod tests {
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
             let slot = Slot::of_key(key.as_bytes());
             let done = engine.execute(&mut context, 0, DataCommand::Set, args.as_args(), slot, &mut reply);
-            assert_eq!((done, &out[..]), (Ok(()), &b"+OK\r\n"[..]));
+            assert_eq!((done.is_ok(), &out[..]), (true, &b"+OK\r\n"[..]));
         }
     }
 

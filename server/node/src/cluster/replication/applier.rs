@@ -338,7 +338,7 @@ impl Target {
             }
             headroom::pause_applying();
             let _promised = headroom::scope();
-            let _ = headroom::reserve_for_primary(needed);
+            headroom::reserve_for_primary(needed).unwrap_or_else(headroom::log_overrun);
             match work {
                 Work::Resync(step) => {
                     let _turn = seat.turn();

@@ -90,7 +90,7 @@ pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) ->
     if queued >= RESERVES_FROM
         && command.args.bytes() < headroom::LARGE
         && !is_discarded
-        && session.client.must_wait_for(needed.max(RESERVES_FROM))
+        && session.client.must_wait_for(&mut env.thread.memory.request(), needed.max(RESERVES_FROM))
     {
         return Ok(false);
     }
@@ -128,12 +128,12 @@ pub(in crate::dispatch) fn must_wait(
         spec.flags.union(flags).contains(Flags::MAY_REPLICATE)
             || (is_observed && flags.contains(Flags::DENYOOM))
     };
-    if BUDGET.has_many_pushes() && may_push() && !headroom::request(|memory| memory.has_waited()) {
+    if BUDGET.has_many_pushes() && may_push() && !env.thread.memory.request().has_waited() {
         return true;
     }
     if flags.contains(Flags::DENYOOM) {
         // The backlog is about to shrink.
-        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !has_waited_enough() {
+        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !has_waited_enough(env) {
             return true;
         }
         let node = &env.thread.node;
@@ -142,16 +142,16 @@ pub(in crate::dispatch) fn must_wait(
         }
         let db =
             if side.has_database_rules() { eviction::target(node, session.db, spec, args) } else { None };
-        return eviction::must_wait(&node.engine, side, db.unwrap_or(session.db), args);
+        return eviction::must_wait(env.thread, side, db.unwrap_or(session.db), args);
     }
     if !matches!(spec.handler, Handler::Data(_)) && (publishes(spec) || registers(spec)) {
-        return BUDGET.admit(true) == Admission::Wait && !has_waited_enough();
+        return BUDGET.admit(true) == Admission::Wait && !has_waited_enough(env);
     }
     flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
 }
 
-fn has_waited_enough() -> bool {
-    headroom::request(|memory| memory.has_waited_enough(clock::since_epoch()))
+fn has_waited_enough(env: &Env<'_>) -> bool {
+    env.thread.memory.request().has_waited_enough(clock::since_epoch())
 }
 
 /// Whether a command may have a large reply, and cannot be repeated once it knows.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use nuthatch_engine::Reservation;
 use nuthatch_lua::{Control, Host, NotRun, Progress, Rejected};
 use nuthatch_proto::command_table::{CommandSpec, Flags};
+use nuthatch_proto::memory::Purpose;
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::{Args, Protocol, ReplyWriter};
 
 use crate::dispatch::batch::Batch;
@@ -15,7 +17,7 @@ use crate::dispatch::runner::{Isolation, Rules};
 use crate::dispatch::{account, nested, request, resolve};
 use crate::state::deferral::Flow;
 use crate::state::queue::NO_SLOT;
-use crate::sys::{clock, headroom};
+use crate::sys::clock;
 
 /// How long a script runs before the other connections of its thread do.
 const SLICE: Duration = Duration::from_millis(1);
@@ -77,7 +79,7 @@ impl Host for Commands<'_, '_> {
         self.batch.engine.polled_time = now;
         let may_suspend = self.isolation != Isolation::GlobalLock { may_suspend: false };
         let is_stopped = self.batch.env.thread.node.scripts.running.is_stopped();
-        if self.progress.is_killed() || is_stopped || headroom::must_restart() {
+        if self.progress.is_killed() || is_stopped || self.batch.env.thread.memory.must_restart() {
             Control::Kill
         } else if may_suspend && now >= self.slice_end {
             Control::Suspend
@@ -104,25 +106,26 @@ impl Host for Commands<'_, '_> {
             isolation: self.isolation,
         });
         let most = self.batch.engine.settings.lua_memory_limit;
-        let mut writer = ReplyWriter::new(reply, protocol).up_to(most);
+        let mut writer =
+            ReplyWriter::new(reply, protocol).up_to(most).metered(self.batch.env.thread, Purpose::WriteReply);
         let begin = writer.mark();
-        let outcome = request::run(self.batch, command, &mut origin, &mut writer, |batch, origin, reply| {
+        let ran = request::run(self.batch, command, &mut origin, &mut writer, |batch, origin, reply| {
             nested::run(batch, command, origin, reply)
         });
-        self.rules.was_redirected |=
-            matches!(outcome, Err(Refusal::Redirect(_))) || account::is_redirection(writer.since(begin));
-        match outcome {
+        let outcome = writer.outcome(begin);
+        self.rules.was_redirected |= matches!(ran, Err(Refusal::Redirect(_))) || outcome.is_redirection();
+        match ran {
             Err(refusal) => {
                 crate::dispatch::reject::count_cross_slot(self.batch.session, &refusal, Some(spec));
                 return Err(self.reject(Some(spec), refusal.into()));
             }
-            Ok(Flow::Retry) if headroom::must_restart() => {
+            Ok(Flow::Retry) if self.batch.env.thread.memory.must_restart() => {
                 return Err(NotRun::Rejected(Rejected(nested::NO_MEMORY.into())));
             }
             Ok(Flow::Retry | Flow::Pending | Flow::Suspended) => return Err(NotRun::Later),
             Ok(Flow::Done | Flow::Close) => {}
         }
-        let has_run = !writer.since(begin).starts_with(b"-");
+        let has_run = outcome == Outcome::Done;
         self.rules.has_effects |= has_run && spec.flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
         self.rules.has_read |= spec.flags.contains(Flags::READONLY);
         if writer.is_cut() {

@@ -15,7 +15,7 @@ use crate::admin::NOT_INTEGER;
 use crate::dispatch::env::Env;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::runner::{Rules, Runner};
-use crate::dispatch::thread::EngineSide;
+use crate::dispatch::thread::{EngineSide, Thread};
 use crate::dispatch::{admit, eviction};
 use crate::ops::libraries;
 use crate::state::Node;
@@ -40,7 +40,7 @@ pub(super) fn prepare<'r>(
     command: ScriptCommand,
     args: Args<'r>,
 ) -> Result<Prepared<'r>, Vec<u8>> {
-    runner.limit_heap(&side.settings);
+    runner.limit_heap(&env.thread.memory, &side.settings);
     // An old Redis primary sends EVALSHA for every text that it has sent once.
     let retention = if side.sees_expired { Retention::Pinned } else { Retention::Evictable };
     let (count, script) = match command {
@@ -104,12 +104,13 @@ pub(super) fn prepare<'r>(
 
 /// SCRIPT LOAD.
 pub(super) fn load(
-    node: &Node,
+    thread: &Thread,
     settings: &Settings,
     runner: &mut Runner,
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) {
+    let node = &*thread.node;
     // Beyond their share, loaded scripts may take free memory but displace no key.
     let is_full = BUDGET.spare() < (args.bytes() + BUDGET.share(Share::Step)) as u64 + BUDGET.buffers();
     if is_full && !node.scripts.can_pin(args.at(2), BUDGET.share(Share::Scripts)) {
@@ -117,7 +118,7 @@ pub(super) fn load(
             "OOM loaded scripts may take an eighth of a full node's memory-limit; use SCRIPT FLUSH or EVAL",
         );
     }
-    runner.limit_heap(settings);
+    runner.limit_heap(&thread.memory, settings);
     match script_with_text(node, runner, args.at(2), Retention::Pinned) {
         Ok(script) => reply.bulk(script.source.digest.to_string().as_bytes()),
         Err(error) => reply.error_bytes(&error),

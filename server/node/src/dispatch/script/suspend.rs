@@ -7,7 +7,6 @@ use crate::dispatch::env::Env;
 use crate::dispatch::job::{Conditions, Job, Work};
 use crate::dispatch::runner::{Isolation, Runner};
 use crate::state::deferral::{Deferral, Flow, Rules, Task};
-use crate::sys::headroom;
 use crate::sys::memory::Exempt;
 
 impl Batch<'_> {
@@ -28,7 +27,7 @@ impl Batch<'_> {
         let suspended = &self.env.thread.suspended;
         suspended.jobs.borrow_mut().push_back(Job {
             turn: None,
-            memory: headroom::take_request(),
+            memory: self.env.thread.memory.suspend(),
             in_use: self.env.thread.in_use.take(),
             runner,
             work,

@@ -14,10 +14,12 @@ use super::{Mode, check_slots, with_documents};
 use crate::admin::search;
 use crate::dispatch::batch::Batch;
 use crate::dispatch::command::Command;
+use crate::dispatch::meter::Meter;
 use crate::state::search::{Job, Query, Reach, Search, Stage};
 use crate::state::stepper::queue::Ticket;
 use crate::state::stepper::{Need, Stepper};
 use crate::sys::allocator;
+use crate::sys::headroom::{LARGE, OnShortage};
 use crate::sys::memory::BUDGET;
 
 pub(super) fn begin(
@@ -75,8 +77,9 @@ pub(super) fn step(
         lacked.set(poll.is_pending().then_some(bytes));
         poll == Poll::Ready(true)
     };
+    let reserve_at_once = at_once(&batch.env.thread.memory, &lacked);
     let may_wait = is_queued || (matches!(mode, Mode::InSteps) && BUDGET.process_limit().is_some());
-    let timer = if may_wait { timer.reserving(&reserve) } else { timer };
+    let timer = if may_wait { timer.reserving(&reserve) } else { timer.reserving(&reserve_at_once) };
     let mut run = || loop {
         query.stage = match &mut query.stage {
             Stage::Asking if query.reach == Reach::Shards => {
@@ -133,9 +136,31 @@ pub(super) fn step(
     memory.hold(&client, query.merge.bytes() + scanned);
     if let (Err(Halt::Failed(Error::NoMemory)), Some(bytes)) = (&outcome, lacked.get()) {
         *need = if is_queued { Need::Permit } else { Need::Memory(bytes) };
-        return Err(Halt::Yield);
+        if may_wait {
+            return Err(Halt::Yield);
+        }
     }
     outcome
+}
+
+/// Reserves for a query that cannot wait, and notes a shortage.
+fn at_once<'a>(memory: &'a Meter, lacked: &'a Cell<Option<usize>>) -> impl Fn(usize) -> bool + 'a {
+    let granted = Cell::new(0);
+    move |bytes| {
+        if bytes <= granted.get() {
+            return true;
+        }
+        // Asking is slow, so it asks for more than it needs.
+        let asked = bytes + bytes / 2;
+        if asked >= LARGE
+            && let Err(shortage) = memory.reserve(asked, OnShortage::Retry)
+        {
+            lacked.set(Some(shortage.needed));
+            return false;
+        }
+        granted.set(bytes + bytes / 8);
+        true
+    }
 }
 
 fn has_turn(batch: &Batch<'_>, search: &mut Search) -> bool {

@@ -62,23 +62,30 @@ impl Connection<'_> {
             self.send_apart(&mut suspended(resumption)).await?;
         }
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());
+        let begin = reply.mark();
         let (outcome, stake) = outcome?;
         let deed = match outcome {
-            Outcome::Reply(_) if waiter.writes() => Some(Deed::Wrote),
+            Outcome::Reply(_) | Outcome::Error(_) if waiter.writes() => Some(Deed::Wrote),
             // That nothing has come is a word about the data too.
-            Outcome::Reply(_) | Outcome::TimedOut => Some(Deed::Read),
+            Outcome::Reply(_) | Outcome::Error(_) | Outcome::TimedOut => Some(Deed::Read),
             Outcome::Unblocked | Outcome::Demoted | Outcome::Moved => None,
         };
+        if matches!(outcome, Outcome::Reply(_) | Outcome::Error(_)) {
+            account::ended_apart(self.thread, &self.session.client, args.as_args(), took);
+        }
         match outcome {
-            Outcome::Reply(bytes) => {
-                account::ended_apart(self.thread, &self.session.client, args.as_args(), took);
-                reply.raw(&bytes);
-            }
+            Outcome::Reply(bytes) => reply.raw(&bytes),
+            Outcome::Error(text) => reply.error_bytes(&text),
             Outcome::TimedOut => waiter.reply_in_vain(&mut reply),
             Outcome::Unblocked => reply.error(UNBLOCKED),
             Outcome::Demoted => {
                 reply.error(DEMOTED);
-                account::answered_apart(self.thread, args.as_args(), &replies);
+                account::answered_apart(
+                    self.thread,
+                    args.as_args(),
+                    reply.outcome(begin),
+                    reply.since(begin),
+                );
                 self.send_apart(&mut replies).await?;
                 return Ok(Resume::Turn(Turn::Close));
             }
@@ -90,7 +97,7 @@ impl Connection<'_> {
                 return Ok(Resume::Retry(request));
             }
         }
-        account::answered_apart(self.thread, args.as_args(), &replies);
+        account::answered_apart(self.thread, args.as_args(), reply.outcome(begin), reply.since(begin));
         self.session.forwarded.stamped.note_reply(&replies, 0);
         self.session.silence(&mut replies, 0);
         if let Some(deed) = deed {

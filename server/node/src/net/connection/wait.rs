@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use nuthatch_proto::command_table::lookup;
+use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::ReplyWriter;
 use tokio::time::timeout;
 
@@ -113,7 +114,7 @@ impl Connection<'_> {
             socket.settle();
         }
         client.begin_wait(request.args.as_args().bytes());
-        let (flow, held) = {
+        let (flow, outcome, held) = {
             let mut outcome = pin!(run(task, thread, *links, session, request, &mut replies));
             if rules == Rules::Script {
                 socket.wait(on_eof, |cx| outcome.as_mut().poll(cx)).await?
@@ -130,10 +131,10 @@ impl Connection<'_> {
         if thread.node.users.audit.is_some()
             && let Ok(spec) = resolve(args.get(0).and_then(lookup), args)
         {
-            audit::command(&thread.node, session, spec, args, flow, &replies);
+            audit::command(&thread.node, session, spec, args, flow, outcome);
         }
         if counts_reply {
-            account::answered_apart(thread, args, &replies);
+            account::answered_apart(thread, args, outcome, &replies);
         }
         if matches!(rules, Rules::Work | Rules::Write | Rules::Save) {
             account::ended_apart(thread, &client, args, account::since(request.began));
@@ -207,7 +208,7 @@ async fn meet(
     }
 }
 
-/// Writes the reply. Returns what follows, and the reply's commit condition if the task knows it.
+/// Writes the reply. Returns what follows, the outcome, and the reply's commit condition if the task knows it.
 async fn run(
     task: Task,
     thread: &Thread,
@@ -215,24 +216,30 @@ async fn run(
     session: &mut Session,
     request: &mut Deferred,
     replies: &mut Vec<u8>,
-) -> (Flow, Option<Held>) {
+) -> (Flow, Outcome, Option<Held>) {
     let node = &thread.node;
     let args = request.args.as_args();
-    let protocol = session.protocol();
+    let mut reply = ReplyWriter::new(replies, session.protocol());
+    let begin = reply.mark();
     let flow = match task {
         Task::Own(task) => {
-            let reply = ReplyWriter::new(replies, protocol);
-            task(TaskCall { node, waiting: &thread.waiting, session, args, reply }).await
+            task(TaskCall { node, waiting: &thread.waiting, session, args, reply: &mut reply }).await
         }
         Task::Migrate => {
-            Box::pin(migrate(thread, session, args, &mut ReplyWriter::new(replies, protocol))).await;
+            Box::pin(migrate(thread, session, args, &mut reply)).await;
             Flow::Done
         }
-        Task::Receipts => return (Flow::Done, outcome::answer(node, args.at(2), replies).await),
-        Task::Script => return request.script_outcome(session, replies).await,
+        // These two are neither counted nor audited here.
+        Task::Receipts => {
+            return (Flow::Done, Outcome::Done, outcome::answer(node, args.at(2), replies).await);
+        }
+        Task::Script => {
+            let (flow, held) = request.script_outcome(session, replies).await;
+            return (flow, Outcome::Done, held);
+        }
         Task::RemoteSearch => {
             if let Some(links) = links {
-                Box::pin(links.search(session, args, replies)).await;
+                Box::pin(links.search(session, args, &mut reply)).await;
             }
             Flow::Done
         }
@@ -241,12 +248,18 @@ async fn run(
                 Some((links, name)) => Box::pin(links.user_definitions(session, name)).await,
                 None => Vec::new(),
             };
-            let reply = &mut ReplyWriter::new(replies, protocol);
-            edit::run_in_cluster(edit::Command::SetUser, node, &session.client, args, &definitions, reply)
-                .await
+            edit::run_in_cluster(
+                edit::Command::SetUser,
+                node,
+                &session.client,
+                args,
+                &definitions,
+                &mut reply,
+            )
+            .await
         }
     };
-    (flow, None)
+    (flow, reply.outcome(begin), None)
 }
 
 /// Awaits a future, and meanwhile sends what is pushed to the client.

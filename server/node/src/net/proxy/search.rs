@@ -39,10 +39,9 @@ impl Links {
         self: &Rc<Self>,
         session: &mut Session,
         args: Args<'_>,
-        replies: &mut Vec<u8>,
+        reply: &mut ReplyWriter<'_>,
     ) {
         let Some(Progress::Search(mut search)) = session.wait.progress.take() else { return };
-        let reply = &mut ReplyWriter::new(replies, session.protocol());
         let node = &*self.thread.node;
         loop {
             let error =
@@ -198,7 +197,10 @@ impl Links {
             if let Some(answer) = answer.filter(|answer| !answer.is_empty())
                 && Error::from_reply(&answer) != Some(Error::UnknownCursor)
             {
-                reply.raw(&answer);
+                match answer.strip_prefix(b"-") {
+                    Some(error) => reply.error_bytes(error),
+                    None => reply.raw(&answer),
+                }
                 return Ok(());
             }
         }

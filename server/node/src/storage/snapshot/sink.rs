@@ -172,7 +172,7 @@ impl SnapshotSink for Sink {
 
     fn with_memory(&self, bytes: usize, work: &mut dyn FnMut()) {
         let _scope = headroom::scope();
-        let _ = headroom::reserve(bytes, headroom::LONG_WAIT);
+        headroom::reserve(bytes, headroom::LONG_WAIT).unwrap_or_else(headroom::log_overrun);
         work();
     }
 

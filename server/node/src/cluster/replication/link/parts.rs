@@ -23,7 +23,7 @@ impl Parts {
     pub(super) fn expect(&mut self, length: u64) -> Result<(), Ended> {
         let length = usize::try_from(length).ok();
         let _promised = headroom::scope();
-        let _ = headroom::reserve(length.unwrap_or(0), headroom::SHORT_WAIT);
+        headroom::reserve(length.unwrap_or(0), headroom::SHORT_WAIT).unwrap_or_else(headroom::log_overrun);
         let room = length.and_then(|length| self.0.try_reserve_exact(length).ok());
         room.ok_or(Ended::Misfit("message too large for the available memory"))
     }
