@@ -1,4 +1,4 @@
-//! [`Settings`], the root of the options that do something.
+//! The root of the options that do something: [`Settings`].
 //!
 //! Names, defaults and forms are Redis's where Redis has the option. A new option is one row here, or in the struct of its
 //! subject.
