@@ -179,7 +179,12 @@ impl Server {
 
     /// Its resident memory, in bytes.
     pub fn resident_bytes(&self) -> u64 {
-        tree(self.process.id()).into_iter().map(resident).sum()
+        tree(self.process.id()).into_iter().map(|process| status_bytes(process, "VmRSS:")).sum()
+    }
+
+    /// The part of its main process's resident memory that maps files, mostly code.
+    pub(crate) fn resident_file_bytes(&self) -> u64 {
+        status_bytes(self.process.id(), "RssFile:")
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -244,9 +249,9 @@ fn run_time(process: u32) -> u64 {
     fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * 10_000_000
 }
 
-fn resident(process: u32) -> u64 {
+fn status_bytes(process: u32, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
     kilobytes.unwrap_or(0) * 1024
 }
@@ -273,6 +278,6 @@ mod tests {
         let busy = move || while run_time(me) < before + 50_000_000 && began.elapsed() < TIMEOUT {};
         std::thread::spawn(busy).join().expect("it does not panic");
         assert!(run_time(me) >= before + 50_000_000, "a thread that has ended still counts");
-        assert!(resident(me) > 100_000);
+        assert!(status_bytes(me, "VmRSS:") > 100_000);
     }
 }

@@ -236,7 +236,8 @@ tests:
     input_series:
       - {series: 'redis_memory_used_rss_bytes{job="nuthatch-good", instance="a"}', values: 80+0x30}
       - {series: 'redis_memory_used_rss_bytes{job="nuthatch-bad", instance="a"}', values: 95+0x30}
-      - {series: 'redis_memory_used_rss_bytes{job="nuthatch-good", instance="full"}', values: 95+0x30}
+      - {series: 'redis_memory_used_rss_bytes{job="nuthatch-good", instance="full"}', values: 99+0x30}
+      - {series: 'redis_allocator_resident_bytes{job="nuthatch-good", instance="full"}', values: 92+0x30}
       - {series: 'nuthatch_memory_process_limit_bytes{job="nuthatch-good", instance="full"}', values: 97+0x30}
       - {series: 'nuthatch_memory_limit_bytes{job="nuthatch-good", instance="full"}', values: 100+0x30}
       - {series: 'nuthatch_memory_limit_bytes{job="nuthatch-good", instance="a"}', values: 100+0x30}

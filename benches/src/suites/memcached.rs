@@ -56,6 +56,11 @@ pub(super) fn run(bench: &Bench) -> io::Result<()> {
         for (column, runs) in COLUMNS.into_iter().zip(&mut runs) {
             let server = column
                 .start(bench, &format!("--memory-limit {limit} --maxmemory-policy allkeys-adaptive"))?;
+            if column != Column::Peer {
+                // `memory-limit` leaves out the code, which the peer's figure includes.
+                let code = server.resident_file_bytes();
+                server.ask(&format!("CONFIG SET memory-limit {}", limit - code))?;
+            }
             let client = &mut column.connect(&server)?;
             replay(client, warm_up, &values)?;
             let misses = replay(client, measured, &values)?;

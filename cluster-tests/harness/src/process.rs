@@ -52,15 +52,20 @@ impl Process {
         self.child.id()
     }
 
-    /// The most resident memory that it has had, in bytes. `None` if it has ended, or if the kernel lacks the figure, as gVisor does.
+    /// The most resident memory that it has had, in bytes. As in `memory-limit`, the program's pages do not count.
+    ///
+    /// The kernel has no peak without them, so in real time those that are resident now are subtracted.
+    /// `None` if it has ended, or if the kernel lacks the figures, as gVisor does.
     pub fn peak_resident(&self) -> Option<u64> {
         if simulation::is_active() {
             return Some(simulation::peak_resident(self.id())).filter(|&peak| peak > 0);
         }
         let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-        let kibibytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-        Some(kibibytes * 1024)
+        let bytes = |field| {
+            let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+            Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
+        };
+        Some(bytes("VmHWM:")?.saturating_sub(bytes("RssFile:")? + bytes("RssShmem:")?))
     }
 
     /// Lowers the peak to the present resident memory.

@@ -242,7 +242,7 @@ impl Server {
         }
     }
 
-    /// The most resident memory, in bytes, of its process and of those that it has killed.
+    /// The highest [`resident`](Self::resident) memory of its process and of those that it has killed.
     ///
     /// # Panics
     /// If the kernel has reported no peak.
@@ -254,13 +254,13 @@ impl Server {
         peak
     }
 
-    /// The resident memory that INFO shows, in bytes.
+    /// The resident bytes that `memory-limit` bounds: all but the program's pages.
     ///
     /// # Panics
     /// If the server cannot read the figure.
     #[track_caller]
     pub fn resident(&self) -> u64 {
-        let resident = self.number("used_memory_rss");
+        let resident = self.number("allocator_resident");
         assert!(resident > 0, "the server on port {} cannot read its resident memory", self.port);
         resident
     }

@@ -58,7 +58,7 @@ const MESSAGES: [Ban; 2] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 21] = [
+const UNSAFE_FILES: [&str; 20] = [
     // One system call between fork and exec.
     "cluster-tests/harness/src/launch.rs",
     // Calls into the scheduler's preloaded library.
@@ -90,8 +90,6 @@ const UNSAFE_FILES: [&str; 21] = [
     "server/slab/src/slabs/tests.rs",
     // The kernel is asked to copy memory into huge pages.
     "server/node/src/sys/full_memory.rs",
-    // And told which of the program's pages are not needed.
-    "server/node/src/sys/code_pages.rs",
     // `daemonize` forks and replaces the standard streams.
     "server/node/src/sys/daemon.rs",
     // What runs before `main`.

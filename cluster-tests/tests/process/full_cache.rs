@@ -99,7 +99,7 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
         let (node, port) = *ports.get(id).unwrap_or(&ports[0]);
         clients.push(Client::new(id, &nodes[node], port, generator.fork(), &tally));
     }
-    let mut cache = Cache { nodes, clients, code_at_start: nodes[0].number("rss_overhead_bytes") };
+    let mut cache = Cache { nodes, clients };
     let full_resyncs = nodes[0].number("sync_full");
 
     let mut turnover = 0;
@@ -134,19 +134,11 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
 struct Cache<'a> {
     nodes: &'a [Server],
     clients: Vec<Client<'a>>,
-    code_at_start: u64,
 }
 
 impl Cache<'_> {
-    /// With a test build, this includes the keys that its code has displaced. It maps several times as much as a release.
     fn keys(&self) -> usize {
-        let node = &self.nodes[0];
-        let mut keys: u64 = node.run("DBSIZE").parse().expect("a number");
-        if binary() == SERVER {
-            let code = node.number("rss_overhead_bytes").saturating_sub(self.code_at_start);
-            keys += keys * code / node.number("mem_data");
-        }
-        keys as usize
+        self.nodes[0].run("DBSIZE").parse().expect("a number")
     }
 
     /// The backlog grows with the speed of the writes, and displaces keys until it shrinks.

@@ -1,4 +1,4 @@
-//! `memory-limit` bounds the whole process, and the backlog is as large as its replicas need.
+//! `memory-limit` bounds the process, and the backlog is as large as its replicas need.
 
 use std::io::Write;
 use std::thread;
@@ -37,9 +37,9 @@ fn a_cache_fills_its_limit_through_shifting_sizes_stuck_readers_and_a_resync() {
     simulate!();
     let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &CACHE));
     for size in [600, 40_000, 3000] {
-        assert_eq!(write(&primary, &format!("{size}:"), 70, size), [""; 0]);
+        assert_eq!(write(&primary, &format!("{size}:"), 82, size), [""; 0]);
     }
-    assert!(primary.number("mem_data") > LIMIT / 5 * 2, "{}", primary.run("INFO memory"));
+    assert!(primary.number("mem_data") > LIMIT / 2, "{}", primary.run("INFO memory"));
 
     primary.ok(&format!("SET wanted {}", "v".repeat(4000)));
     let mut request = Vec::new();
@@ -49,11 +49,11 @@ fn a_cache_fills_its_limit_through_shifting_sizes_stuck_readers_and_a_resync() {
         client.write_all(&request.repeat(4)).expect("the socket takes the requests");
     }
     assert_eq!(write(&primary, "more", 10, 3000), [""; 0]);
-    assert!(primary.number("mem_data") > LIMIT / 5, "{}", primary.run("INFO memory"));
+    assert!(primary.number("mem_data") > LIMIT / 3, "{}", primary.run("INFO memory"));
     drop(stuck);
 
     thread::scope(|scope| {
-        scope.spawn(|| assert_eq!(write(&primary, "last", 70, 5000), [""; 0]));
+        scope.spawn(|| assert_eq!(write(&primary, "last", 82, 5000), [""; 0]));
         primary.run("BGSAVE");
         replica.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
     });
@@ -80,7 +80,7 @@ fn a_full_cache_evicts_for_large_transactions_results_and_snapshots() {
         }
     };
     run("HSET large # $", 600);
-    run("SET cached# $ EX 1000", 12_000);
+    run("SET cached# $ EX 1000", 13_200);
     assert!(server.number("evicted_keys") > 0);
     server.ok("SAVE");
     assert_eq!(server.run("SETRANGE long 6000000 x"), "6000001");
@@ -148,7 +148,7 @@ fn a_script_that_writes_in_every_slot_finishes() {
     simulate!();
     let server =
         Server::standalone(SERVER, &["--memory-limit", "128mb", "--maxmemory-policy", "allkeys-lfu"]);
-    assert_eq!(write(&server, "key", 100, 10_000), [""; 0]);
+    assert_eq!(write(&server, "key", 112, 10_000), [""; 0]);
     let script =
         "for i = 1, 150000 do redis.call('SET', i, ARGV[1]) end return redis.call('EXISTS', 1, 2, 3)";
     assert_eq!(server.connect().query(&format!("EVAL \"{script}\" 0 {}", "v".repeat(120))), ":3");
@@ -159,7 +159,7 @@ fn a_script_that_writes_in_every_slot_finishes() {
 fn a_full_cache_notices_that_a_blocked_client_with_a_pipeline_has_gone() {
     simulate!();
     let server = Server::standalone(SERVER, &CACHE);
-    assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
+    assert_eq!(write(&server, "key", 82, 10_000), [""; 0]);
     let mut client = server.connect();
     client.write_all(format!("BLPOP jobs 0\r\n{}", "PING\r\n".repeat(50_000)).as_bytes()).unwrap();
     eventually("it is blocked", || server.number("blocked_clients") == 1);
@@ -171,7 +171,7 @@ fn a_full_cache_notices_that_a_blocked_client_with_a_pipeline_has_gone() {
 fn concurrent_transactions_with_large_replies_take_turns() {
     simulate!();
     let server = Server::standalone(SERVER, &CACHE);
-    assert_eq!(write(&server, "key", 70, 10_000), [""; 0]);
+    assert_eq!(write(&server, "key", 82, 10_000), [""; 0]);
     let value = "v".repeat(8000);
     let requests =
         [vec!["MULTI"], vec!["SET", "own", &value], [&["MGET"][..], &["own"; 800]].concat(), vec!["EXEC"]];
@@ -189,7 +189,7 @@ fn a_long_request_on_the_proxy_port_waits_for_eviction() {
     let options = ["--memory-limit", "128mb", "--cluster-layout", "single", "--io-threads", "1"];
     let server = Server::start_with_listeners(SERVER, &[&options, &CACHE[2..]].concat());
     server.await_text("CLUSTER INFO", "cluster_state:ok");
-    assert_eq!(write(&server, "key", 120, 10_000), [""; 0]);
+    assert_eq!(write(&server, "key", 132, 10_000), [""; 0]);
     let mut client = server.connect_proxy();
     let value = "v".repeat(1_000_000);
     for key in ["a", "b", "c"] {
@@ -230,13 +230,13 @@ fn reads_go_on_while_a_pause_keeps_the_node_from_evicting() {
 fn a_full_store_refuses_writes_restarts_whole_and_recovers_after_deletions() {
     simulate!();
     let mut server = Server::standalone(SERVER, &[&CACHE[..2], &["--appendonly", "yes"]].concat());
-    let errors = write(&server, "old", 90, 2000);
+    let errors = write(&server, "old", 102, 2000);
     assert!(
         !errors.is_empty() && errors.iter().all(|error| error.contains("'memory-limit'")),
         "{:?}",
         errors.first()
     );
-    let keys = (90 * MB / 2000 - errors.len()).to_string();
+    let keys = (102 * MB / 2000 - errors.len()).to_string();
     assert!(nuthatch(&format!("doctor {}", server.address())).1.contains("memory-full"));
     assert_eq!(
         server.connect().ask(&format!("MGET{}", " old0".repeat(1000))).expect("it answers").as_error(),
@@ -246,7 +246,7 @@ fn a_full_store_refuses_writes_restarts_whole_and_recovers_after_deletions() {
     eventually("all keys are loaded", || server.try_run("DBSIZE").as_ref() == Ok(&keys));
 
     let deletions =
-        (0..90 * MB / 2000).filter(|key| key % 4 > 0).map(|key| vec!["DEL".to_owned(), format!("old{key}")]);
+        (0..102 * MB / 2000).filter(|key| key % 4 > 0).map(|key| vec!["DEL".to_owned(), format!("old{key}")]);
     for batch in Vec::from_iter(deletions).chunks(1000) {
         server.connect().run_pipeline(batch);
     }
@@ -283,7 +283,7 @@ fn the_backlog_is_small_and_grows_for_a_replica_that_is_away() {
 }
 
 #[test]
-fn a_backlog_of_large_values_leaves_the_keys_a_fifth_of_the_limit() {
+fn a_backlog_of_large_values_leaves_the_keys_a_quarter_of_the_limit() {
     simulate!();
     let options =
         [&["--memory-limit", "128mb", "--cluster-replica-no-failover", "yes"], &CACHE[2..]].concat();
@@ -296,6 +296,6 @@ fn a_backlog_of_large_values_leaves_the_keys_a_fifth_of_the_limit() {
     eventually("the backlog is within its share", || primary.number("mem_backlog") < 64 * MB as u64);
     assert_eq!(write(&primary, "second", 10, 132_000), [""; 0]);
     let keys: usize = primary.run("DBSIZE").parse().expect("a number");
-    // The backlog may take half of the limit. The code, the margins and the slabs' holes take part of the rest.
-    assert!(keys * 132_000 > 128 * MB / 5, "{}", primary.run("INFO memory"));
+    // The backlog may take half of the limit. The margins and the slabs' holes take part of the rest.
+    assert!(keys * 132_000 > 128 * MB / 4, "{}", primary.run("INFO memory"));
 }

@@ -36,11 +36,11 @@ fn a_database_costs_what_it_holds() {
     eventually("the slots go with their keys", || growth(&server) < 6 << 20);
 }
 
-/// A simulated process counts 12 MiB of code, about twice what a real one has.
+/// A simulated process has 12 MiB of code, which must displace no key.
 #[test]
 fn a_small_node_holds_data_within_its_limit() {
     simulate!();
-    for (limit, keys) in [(24_u64, 3_500), (32, 10_000)] {
+    for (limit, keys) in [(24_u64, 14_000), (32, 20_500)] {
         let options = ["--memory-limit", &format!("{limit}mb"), "--maxmemory-policy", "allkeys-lru"];
         let server = Server::standalone(SERVER, &options);
         assert!(server.log().contains(&format!("Memory limit bytes={} source=memory-limit", limit << 20)));
@@ -77,8 +77,7 @@ fn the_backlog_of_a_small_node_leaves_most_memory_to_keys() {
         let [primary, replica] = [(); 2].map(|()| Server::standalone(SERVER, &options(limit)));
         replica.follow(&primary);
         check(&primary);
+        let cluster = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 1 }, &options(limit));
+        check(&cluster[0]);
     }
-    // In 24 MiB, the simulated 12 MiB of code leave a cluster node no memory for keys.
-    let cluster = Cluster::start(SERVER, Shape::Sharded { shards: 1, replicas: 1 }, &options("32mb"));
-    check(&cluster[0]);
 }

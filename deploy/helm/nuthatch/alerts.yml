@@ -96,10 +96,10 @@ groups:
         annotations:
           summary: The node uses over 90% of its memory limit and evicts nothing, so writes will soon fail.
       - alert: NuthatchResidentMemoryHigh
-        # A full cache is near its container's limit, and memory-limit keeps it below.
+        # A full cache is near its container's limit, and memory-limit keeps it below. The kernel can reclaim the code.
         expr: |
           redis_memory_used_rss_bytes / nuthatch_memory_limit_bytes > 0.9
-            unless (redis_memory_used_rss_bytes <= nuthatch_memory_process_limit_bytes
+            unless (redis_allocator_resident_bytes <= nuthatch_memory_process_limit_bytes
               and nuthatch_memory_process_limit_bytes < nuthatch_memory_limit_bytes)
         for: 1m
         labels: {severity: critical}

@@ -36,7 +36,7 @@ pub trait Process {
     fn committed(&self) -> u64;
     /// What running commands were admitted, and have yet to allocate.
     fn promised(&self) -> u64;
-    /// The kernel's figure, which is slow to read.
+    /// The kernel's figure, without the program's clean pages. It is slow to read.
     fn resident(&self) -> u64;
     /// Whether the calling thread has allocated so many bytes since this last returned true.
     fn take_turnover(&self, bytes: u64) -> bool;
@@ -167,7 +167,7 @@ impl<P: Process> Budget<P> {
         let marks = limits.marks(0);
         self.plan.ceiling.set(marks.ceiling);
         self.plan.gate.set(marks.gate);
-        self.plan.target.set(marks.target + controller.new_code);
+        self.plan.target.set(marks.target);
         self.plan.allowance.set(marks.planned.saturating_sub(controller.overhead + limits.allowed_holes()));
         // A node that does not evict would only refuse writes for a demand.
         self.plan.slack.set(if limits.evicts { marks.ceiling - marks.target } else { UNLIMITED });
@@ -276,7 +276,9 @@ impl<P: Process> Budget<P> {
     /// What a replica asks its primary to evict for: its own clients, and whatever else has grown in its container.
     pub fn demand_for_primary(&self) -> u64 {
         let Some(limit) = self.process_limit() else { return 0 };
-        self.reserved_for_clients() + limit - self.limits().within_container(limit)
+        let limits = self.limits();
+        let alone = Limits { external: 0, ..limits }.within_container(limit);
+        self.reserved_for_clients() + alone - limits.within_container(limit)
     }
 
     /// The primary's side of that.

@@ -1,7 +1,7 @@
 //! What to do about memory: a pure function from the node's usage to its next state, and from that to a command's admission.
 //!
 //! Two things can run short, and each has its states. The *data* can exceed its limit: then compression goes first, and eviction or
-//! refusal follows ([`DataState`]). The *process* can approach `memory-limit`, because of holes, buffers or code: then it returns
+//! refusal follows ([`DataState`]). The *process* can approach `memory-limit`, because of holes or buffers: then it returns
 //! free pages, compacts, and only last lowers the data's limit ([`ProcessState`]).
 
 use std::time::Duration;
@@ -11,9 +11,6 @@ use crate::limits::{Limits, MIB, REFUSAL_TIMEOUT, Share};
 /// Eviction holds the data this close to its limit.
 const EVICTION_SLACK: u64 = MIB / 4;
 
-/// By how much new pages of code may take a cache above its target. Otherwise the first use of a command could evict a whole step.
-const NEW_CODE_MAX: u64 = MIB;
-
 /// What the thread that does the work has found.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Report {
@@ -21,8 +18,6 @@ pub struct Report {
     /// Free pages that are resident, and slabs that compaction would empty.
     pub idle: u64,
     pub sparse: u64,
-    /// The resident pages of the program.
-    pub code: u64,
     /// The node is loading, or is a replica.
     pub is_loading: bool,
     /// Writes are paused, and with them eviction.
@@ -182,12 +177,9 @@ struct Stall {
 pub(crate) struct Controller {
     pub(crate) data: DataState,
     pub(crate) process: ProcessState,
-    /// The resident memory that is neither allocated nor reclaimable: code, stacks, rounding, and holes that stay.
+    /// The resident memory that is neither allocated nor reclaimable: stacks, rounding, and holes that stay.
     pub(crate) overhead: u64,
     last_measured: u64,
-    /// The code when the process was last within its target, and how much of the growth since is allowed on top of that target.
-    known_code: u64,
-    pub(crate) new_code: u64,
     /// The sparse slabs that the last compaction could not empty.
     stuck: u64,
     /// Eviction for overhead is repeated only once one of these figures has changed.
@@ -211,8 +203,6 @@ impl Controller {
         process: ProcessState::Steady,
         overhead: 0,
         last_measured: 0,
-        known_code: 0,
-        new_code: 0,
         stuck: 0,
         evicted_at: None,
         stall: Stall { resident: 0, allocated: 0, demand: 0 },
@@ -247,14 +237,9 @@ impl Controller {
         let marks = limits.marks(usage.demand);
         let movable = self.movable(report);
         // Blocks that are not written yet hide as much overhead.
-        let overhead =
-            usage.resident.saturating_sub(usage.allocated + report.idle + movable).max(report.code);
+        let overhead = usage.resident.saturating_sub(usage.allocated + report.idle + movable);
         let footprint = usage.resident.max(self.expected(usage, report));
-        if footprint <= marks.target || usage.demand > 0 || !usage.can_evict {
-            self.known_code = report.code;
-        }
-        self.new_code = report.code.saturating_sub(self.known_code).min(NEW_CODE_MAX).min(limits.step() / 2);
-        let is_above_target = footprint > marks.target + self.new_code;
+        let is_above_target = footprint > marks.target;
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();
         let error = noise + usage.reserved;

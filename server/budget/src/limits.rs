@@ -33,6 +33,9 @@ const HOLES_MIN: u64 = MIB;
 /// What a thread may allocate unnoticed.
 const THREAD_MARGIN: u64 = MIB / 4;
 
+/// What a container keeps for the code that runs. The kernel could reclaim those pages, but would have to read them again at once.
+pub const CODE_MARGIN: u64 = 6 * MIB;
+
 /// A client that neither sends nor reads for this long may lose its buffers to others.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -84,8 +87,6 @@ pub enum Share {
     Kernel,
     /// What the node keeps, whatever else runs in its container.
     Own,
-    /// The resident pages of the program, beyond which they are unmapped.
-    Code,
     /// The slots of later databases that outlast their keys.
     PermanentSlots,
     /// The growth of all IO threads' caches of free blocks.
@@ -111,7 +112,7 @@ impl Share {
                 Self::SmallRequests | Self::BesideSlots | Self::Log | Self::PermanentSlots => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
-                Self::History | Self::Code => 128,
+                Self::History => 128,
                 Self::Margin => 256,
                 Self::ThreadCaches => 1024,
                 Self::Socket => 16_384,
@@ -200,7 +201,7 @@ impl Limits {
         if self.container == UNLIMITED || self.process > self.container {
             return limit;
         }
-        let taken = self.external.saturating_sub(Share::Kernel.of(self.container));
+        let taken = CODE_MARGIN + self.external.saturating_sub(Share::Kernel.of(self.container));
         limit.min(self.container.saturating_sub(taken).max(Share::Own.of(self.container)))
     }
 

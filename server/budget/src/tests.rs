@@ -29,7 +29,6 @@ struct Heap {
     idle: Cell<u64>,
     sparse: Cell<u64>,
     fixed: Cell<u64>,
-    code: Cell<u64>,
     workload: Cell<Workload>,
     /// How many steps the running walk has left.
     walk: Cell<u64>,
@@ -55,7 +54,7 @@ impl Process for Heap {
     }
 
     fn resident(&self) -> u64 {
-        self.committed() + self.fixed.get() + self.code.get()
+        self.committed() + self.fixed.get()
     }
 
     fn take_turnover(&self, _bytes: u64) -> bool {
@@ -142,13 +141,8 @@ impl Model {
         } else {
             Event::Progress
         };
-        let report = Report {
-            now: self.now(),
-            idle: heap.idle.get(),
-            sparse: heap.sparse.get(),
-            code: heap.code.get(),
-            ..Report::default()
-        };
+        let report =
+            Report { now: self.now(), idle: heap.idle.get(), sparse: heap.sparse.get(), ..Report::default() };
         if self.step(&report, event) != before {
             heap.walk.set(20);
         }
@@ -398,7 +392,7 @@ fn a_full_cache_uses_most_of_its_limit_and_gives_way_to_its_container() {
 fn files_in_memory_take_only_what_the_data_leaves_of_the_container() {
     // The process's limit, its data, and the space for files, in MiB.
     for (process, data, space) in
-        [(512, 0, 380..=384), (512, 300, 160..=190), (512, 512, 0..=8), (200, 200, 310..=320)]
+        [(512, 0, 380..=384), (512, 300, 154..=184), (512, 512, 0..=8), (200, 200, 304..=314)]
     {
         let model = Model::with_limit(process * MIB, true);
         model.configure(Limits { container: 512 * MIB, ..model.limits() });
@@ -458,20 +452,15 @@ fn a_primary_evicts_for_the_clients_of_its_replica() {
 }
 
 #[test]
-fn a_little_new_code_evicts_nothing_from_a_cache_at_its_target() {
-    let model = Model::full(64 * MIB, true);
-    let heap = &model.process;
-    let target = model.limits().marks(0).target;
-    model.settle();
-    heap.fixed.update(|fixed| fixed + target - heap.resident());
-    model.settle();
-    let full = model.data();
-    heap.code.set(MIB / 2);
-    model.settle();
-    assert_eq!((model.data(), model.above_target(0)), (full, 0));
-    heap.code.set(2 * MIB);
-    model.settle();
-    assert!(heap.resident() <= target, "{model:?}");
+fn only_a_container_needs_a_margin_for_code() {
+    let ceiling = |process, container| Limits { process, container, ..Limits::NONE }.ceiling(process);
+    let alone = ceiling(256 * MIB, UNLIMITED);
+    assert_eq!(ceiling(256 * MIB, 256 * MIB), alone - CODE_MARGIN);
+    assert_eq!(ceiling(256 * MIB, 256 * MIB + CODE_MARGIN), alone);
+
+    let replica = Model::with_limit(256 * MIB, true);
+    replica.configure(Limits { container: 256 * MIB, ..replica.limits() });
+    assert_eq!(replica.demand_for_primary(), 0, "its primary keeps the same margin");
 }
 
 #[test]

@@ -48,7 +48,7 @@ use crate::storage::load::CannotLoad;
 use crate::sys::clock::{self};
 use crate::sys::memory::{self};
 use crate::sys::supervisor::Supervisor;
-use crate::sys::{code_pages, huge_pages, limits};
+use crate::sys::{huge_pages, limits};
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::log;
 use crate::transport::bind;
@@ -286,7 +286,6 @@ async fn become_ready(
     // Test containers wait for the line with the sign that Redis gives a notice.
     let sign = if node.config.program() == Program::RedisServer { "* " } else { "" };
     tracing::info!("{sign}Ready to accept connections tcp");
-    code_pages::unmap();
     on_ready();
     Ok(Some(link))
 }

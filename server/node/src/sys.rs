@@ -7,7 +7,6 @@ pub(crate) mod allocator;
 pub(crate) mod background;
 mod before_main;
 pub(crate) mod clock;
-pub(crate) mod code_pages;
 pub(crate) mod compression;
 pub(crate) mod daemon;
 pub(crate) mod data_clock;

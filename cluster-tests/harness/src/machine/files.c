@@ -102,7 +102,7 @@ ssize_t readlink(const char *path, char *target, size_t size) {
     return len;
 }
 
-/* Returns the real anonymous memory plus RESIDENT_CODE, and raises the peak to it. */
+/* Returns the real anonymous memory, and raises the peak to it. */
 static uint64_t measure_resident(Process *process) {
     char path[32], line[128] = {0};
     snprintf(path, sizeof path, "/proc/%d/statm", process->pid);
@@ -110,14 +110,14 @@ static uint64_t measure_resident(Process *process) {
     uint64_t resident = 0, shared = 0;
     if (REAL(read)(fd, line, sizeof line - 1) > 0) sscanf(line, "%*u %" SCNu64 " %" SCNu64, &resident, &shared);
     REAL(close)(fd);
-    uint64_t bytes = resident ? (resident - shared) * getpagesize() + RESIDENT_CODE : 0;
+    uint64_t bytes = (resident - shared) * getpagesize();
     process->peak_resident = MAX(process->peak_resident, bytes);
     return bytes;
 }
 
 ssize_t pread64(int fd, void *bytes, size_t len, off64_t offset) {
     if (!self || fd != statm_fd) return REAL(pread64)(fd, bytes, len, offset);
-    uint64_t pages = measure_resident(self->process) / getpagesize();
+    uint64_t pages = (measure_resident(self->process) + RESIDENT_CODE) / getpagesize();
     return snprintf(bytes, len, "%" PRIu64 " %" PRIu64 " %d", pages, pages, RESIDENT_CODE / getpagesize());
 }
 

@@ -187,7 +187,7 @@ fn a_slot_far_above_the_output_limit_comes_and_goes_at_the_pace_of_slow_follower
 #[test]
 fn a_stopped_follower_does_not_keep_a_full_target_from_taking_writes() {
     simulate!();
-    let [source, target] = join(blank(&["--memory-limit", "128mb", "--repl-timeout", "600"]));
+    let [source, target] = join(blank(&["--memory-limit", "116mb", "--repl-timeout", "600"]));
     let mut client = source.connect();
     for key in 0..600 {
         client.run_words(&["SET", &format!("{{b}}{key}"), &text(key, 100_000)]);

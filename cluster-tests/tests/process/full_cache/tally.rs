@@ -35,7 +35,7 @@ impl<'a> Tally<'a> {
             let reply = node.try_command(&["INFO", "memory"]).ok();
             let info = reply.as_ref().and_then(|reply| reply.as_text()).unwrap_or("no answer");
             let fields = Vec::from_iter(info.lines().filter(|line| !line.contains("_human")));
-            println!("--- port {} {when}: VmHWM:{} {}", node.port, node.peak_resident(), fields.join(" "));
+            println!("--- port {} {when}: peak:{} {}", node.port, node.peak_resident(), fields.join(" "));
         }
     }
 }

@@ -91,8 +91,9 @@ settings! {
         /// Memory limit, in bytes or as a percentage of the cgroup's limit or the machine's memory. Above it, the node
         /// evicts keys by `maxmemory-policy` or refuses commands that need memory. 0: no limit.
         pub(crate) maxmemory_amount: Amount = works("maxmemory", Kind::MemoryOrShare, "0");
-        /// The most resident memory of the whole process. Near it, the node evicts keys by `maxmemory-policy` or
-        /// refuses commands that need memory. `auto`: the cgroup's limit, less 1/32 for the kernel. 0: no limit.
+        /// The most resident memory of the process, apart from the program's code. Near it, the node evicts keys by
+        /// `maxmemory-policy` or refuses commands that need memory. `auto`: the cgroup's limit, less 1/32 for the
+        /// kernel. 0: no limit.
         pub memory_limit: MemoryLimit = works("memory-limit", Kind::MemoryOrAuto(24 << 20), "auto");
         /// The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node
         /// disconnects the largest clients. 0: no limit.

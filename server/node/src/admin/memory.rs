@@ -154,7 +154,7 @@ pub(super) fn insight(call: &Call<'_>) -> Flow {
 }
 
 pub(super) fn doctor(reply: &mut ReplyWriter<'_>) {
-    let (used, resident) = (memory::used(), memory::resident());
+    let (used, resident) = (memory::used(), memory::anonymous());
     // Under `memory-limit`, a full machine is as intended.
     let total = if BUDGET.process_limit().is_some() { 0 } else { system::total_memory() };
     reply.verbatim("txt", diagnosis(used, resident, total).as_bytes());

@@ -7,7 +7,6 @@ use nuthatch_config::{Config, Program, Request, Settings, option, reference};
 use super::{fail, say};
 use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
 use crate::storage::permissions;
-use crate::sys::code_pages;
 use crate::sys::daemon::{self, Daemon, Forked};
 use crate::sys::supervisor::Supervisor;
 
@@ -16,7 +15,6 @@ const USAGE: &str = "Usage: nuthatch server [file] [-] [--option value ...]\n\nO
 
 /// `version` is what `--version` prints.
 pub(super) fn run(arguments: &[String], program: Program, version: &str) -> ExitCode {
-    code_pages::limit_fault_around();
     let config = match Config::from_arguments(program, arguments) {
         Ok(Request::Run(config)) => *config,
         Ok(Request::Version) => return say(version),

@@ -75,7 +75,7 @@ impl Census {
 
 fn resident_memory() -> ResidentMemory {
     let memory::Parts { data, backlog, buffers, reclaimable, overhead } =
-        memory::Parts::of(memory::used(), memory::resident());
+        memory::Parts::of(memory::used(), memory::anonymous());
     let limit = BUDGET.process_limit().unwrap_or(0);
     ResidentMemory { limit, data, backlog, buffers, reclaimable, overhead }
 }

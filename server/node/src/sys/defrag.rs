@@ -110,7 +110,7 @@ struct Fragmentation {
 impl Fragmentation {
     fn now() -> Self {
         let used = memory::used();
-        Self { bytes: memory::resident().saturating_sub(used), used }
+        Self { bytes: memory::anonymous().saturating_sub(used), used }
     }
 
     fn percent(self) -> u64 {

@@ -18,6 +18,7 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
@@ -26,10 +27,9 @@ use rustix::param::page_size;
 
 use super::before_main::huge_pages_were_on;
 use super::duty_cycle::DutyCycle;
-use super::mappings::{self, Mapping};
 use super::memory::{self, BUDGET};
 use super::reclaim::PERIOD;
-use super::{clock, huge_pages, os, slabs};
+use super::{clock, huge_pages, mappings, os, slabs};
 
 /// The size of a huge page, where small ones have [`SMALL`].
 pub(super) const HUGE: usize = 2 * 1024 * 1024;
@@ -66,7 +66,7 @@ pub(super) struct FullMemory {
     /// When the controller was last seen compacting. The pages that it frees would split new huge pages again.
     compacted: Option<Instant>,
     /// The process's own mappings, and the size of its address space when they were read.
-    own: Vec<Mapping>,
+    own: Vec<Range<usize>>,
     mapped: u64,
 }
 
@@ -119,9 +119,9 @@ impl FullMemory {
             return;
         }
         // Reading the mappings takes far longer than a slice.
-        let mapped = memory::mapped();
+        let mapped = memory::Statm::read().mapped;
         if std::mem::replace(&mut self.mapped, mapped) != mapped {
-            self.own = mappings::matching(is_own);
+            self.own = mappings::anonymous();
         }
         let own = self.own.clone();
         let began = clock::monotonic();
@@ -156,7 +156,7 @@ impl FullMemory {
         if self.seen.is_empty() && (!may_collapse || self.compacted.is_some()) {
             return false;
         }
-        let resident = memory::resident();
+        let resident = memory::anonymous();
         if resident.abs_diff(self.resident) < HUGE as u64 / 2 && resident > 0 {
             return false;
         }
@@ -175,7 +175,7 @@ impl FullMemory {
     }
 
     /// A kernel that cannot do it now, or at all, is asked again when all is looked at anew.
-    fn copy(&mut self, start: usize, own: &[Mapping]) {
+    fn copy(&mut self, start: usize, own: &[Range<usize>]) {
         self.seen.insert(start);
         let are_off = huge_pages::are_off();
         if are_off {
@@ -229,12 +229,6 @@ impl FullMemory {
     }
 }
 
-/// Whether what lies there is the process's own memory and no file.
-fn is_own(mapping: &Mapping) -> bool {
-    let is_nameless = mapping.name.is_empty() || mapping.name.starts_with("[anon");
-    mapping.access == "rw-p" && !mapping.is_file && is_nameless
-}
-
 /// `advice` is one of those in [`os`], where the system has it.
 fn advise(start: usize, length: usize, advice: Option<std::ffi::c_int>) -> std::io::Result<()> {
     let advice = advice.ok_or(std::io::ErrorKind::Unsupported)?;
@@ -247,21 +241,6 @@ fn advise(start: usize, length: usize, advice: Option<std::ffi::c_int>) -> std::
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_processs_own_memory_counts() {
-        for (rest, expected) in [
-            ("rw-p 00000000 00:00 0", true),
-            ("rw-p 00000000 00:00 0 [anon:heap]", true),
-            ("rw-p 00000000 00:00 0 [stack]", false),
-            ("r--p 00000000 00:00 0", false),
-            ("rw-p 00000000 08:01 77 /usr/lib/a", false),
-        ] {
-            let mapping = Mapping::read(&format!("7f0000000000-7f0000400000 {rest}")).expect("a mapping");
-            assert_eq!((mapping.start, mapping.end), (0x7f00_0000_0000, 0x7f00_0040_0000));
-            assert_eq!(is_own(&mapping), expected, "{rest}");
-        }
-    }
 
     #[test]
     fn what_is_full_stays_as_it_is() {

@@ -1,45 +1,39 @@
-//! What is mapped into the process: the lines of `/proc/self/maps` (`proc_pid_maps(5)`).
-//!
-//! Neighbours: [`full_memory`](super::full_memory) and [`code_pages`](super::code_pages) choose among them.
+//! The process's anonymous mappings, from `/proc/self/maps` (`proc_pid_maps(5)`).
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::fs;
+use std::ops::Range;
 
-/// One mapping.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mapping {
-    pub(super) start: usize,
-    pub(super) end: usize,
-    /// Such as `rw-p`.
-    pub(super) access: String,
-    /// Where it begins in its file.
-    pub(super) offset: usize,
-    /// Whether it is of a file.
-    pub(super) is_file: bool,
-    /// The file's path, or what the kernel calls it; often empty.
-    pub(super) name: String,
+/// The addresses of those that are private and writable, as they are now; none where the system does not say.
+pub(super) fn anonymous() -> Vec<Range<usize>> {
+    let maps = fs::read("/proc/self/maps").unwrap_or_default();
+    String::from_utf8_lossy(&maps).lines().filter_map(parse_anonymous).collect()
 }
 
-impl Mapping {
-    pub(super) fn read(line: &str) -> Option<Self> {
-        let mut words = line.split_ascii_whitespace();
-        let (addresses, access, offset, inode) = (words.next()?, words.next()?, words.next()?, words.nth(1)?);
-        let (start, end) = addresses.split_once('-')?;
-        let address = |text| usize::from_str_radix(text, 16).ok();
-        Some(Self {
-            start: address(start)?,
-            end: address(end)?,
-            access: access.to_owned(),
-            offset: address(offset)?,
-            is_file: inode != "0",
-            name: words.next().unwrap_or_default().to_owned(),
-        })
+fn parse_anonymous(line: &str) -> Option<Range<usize>> {
+    let mut words = line.split_ascii_whitespace();
+    let (start, end) = words.next()?.split_once('-')?;
+    let access = words.next()?;
+    let inode = words.nth(2)?;
+    let is_nameless = words.next().is_none_or(|name| name.starts_with("[anon"));
+    let addresses = usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?;
+    (access == "rw-p" && inode == "0" && is_nameless).then_some(addresses)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_processs_own_memory_counts() {
+        for (rest, counts) in [
+            ("rw-p 00000000 00:00 0", true),
+            ("rw-p 00000000 00:00 0 [anon:heap]", true),
+            ("rw-p 00000000 00:00 0 [stack]", false),
+            ("r--p 00000000 00:00 0", false),
+            ("rw-p 00000000 08:01 77 /usr/lib/a", false),
+        ] {
+            let expected = counts.then_some(0x7f00_0000_0000..0x7f00_0040_0000);
+            assert_eq!(parse_anonymous(&format!("7f0000000000-7f0000400000 {rest}")), expected, "{rest}");
+        }
     }
-}
-
-/// Those that are wanted, as they are now; none where the system does not say. There are thousands in all.
-pub(super) fn matching(is_wanted: impl Fn(&Mapping) -> bool) -> Vec<Mapping> {
-    let Ok(maps) = File::open("/proc/self/maps") else { return Vec::new() };
-    let lines = BufReader::new(maps).split(b'\n').map_while(Result::ok);
-    lines.filter_map(|line| Mapping::read(&String::from_utf8_lossy(&line))).filter(is_wanted).collect()
 }

@@ -70,7 +70,7 @@ impl Process for Host {
     fn resident(&self) -> u64 {
         // A busy thread passes here often, and its cached blocks would hold up a compaction.
         allocator::collect();
-        resident()
+        anonymous()
     }
 
     #[inline]
@@ -167,32 +167,46 @@ pub(crate) fn used() -> u64 {
     allocated()
 }
 
-/// Resident bytes of the process; 0 if that cannot be read.
-pub(crate) fn resident() -> u64 {
-    statm(1)
-}
-
 /// The bytes of Raft messages that wait to be sent.
 pub(crate) static LINKS: AtomicU64 = AtomicU64::new(0);
 
-/// The part of the resident memory that maps files, mostly the program's code.
-pub(crate) fn resident_files() -> u64 {
-    statm(2)
+/// Resident bytes of the process; 0 if that cannot be read.
+pub(crate) fn resident() -> u64 {
+    Statm::read().resident
 }
 
-/// The size of the process's address space.
-pub(crate) fn mapped() -> u64 {
-    statm(0)
+/// The resident bytes that `memory-limit` bounds. The rest are clean pages of the program, which the kernel can reclaim.
+pub(crate) fn anonymous() -> u64 {
+    Statm::read().anonymous()
 }
 
-fn statm(column: usize) -> u64 {
-    // Writers near `memory-limit` measure often, so the file stays open.
-    static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
-    let mut line = [0; 128];
-    let len = STATM.as_ref().and_then(|file| file.read_at(&mut line, 0).ok()).unwrap_or(0);
-    let statm = str::from_utf8(&line[..len]).unwrap_or_default();
-    let pages = statm.split(' ').nth(column).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
+/// One reading of `/proc/self/statm`, in bytes. What cannot be read is 0.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Statm {
+    /// The size of the address space.
+    pub(crate) mapped: u64,
+    pub(crate) resident: u64,
+    /// The part of that which maps files.
+    files: u64,
+}
+
+impl Statm {
+    pub(crate) fn read() -> Self {
+        // Writers near `memory-limit` measure often, so the file stays open.
+        static FILE: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
+        let mut line = [0; 128];
+        let len = FILE.as_ref().and_then(|file| file.read_at(&mut line, 0).ok()).unwrap_or(0);
+        let mut columns = str::from_utf8(&line[..len]).unwrap_or_default().split(' ');
+        let mut next = || {
+            let pages = columns.next().and_then(|pages| pages.parse::<u64>().ok());
+            pages.unwrap_or(0) * rustix::param::page_size() as u64
+        };
+        Self { mapped: next(), resident: next(), files: next() }
+    }
+
+    pub(crate) fn anonymous(self) -> u64 {
+        self.resident.saturating_sub(self.files)
+    }
 }
 
 /// Where the resident memory is, in bytes.
@@ -204,7 +218,7 @@ pub(crate) struct Parts {
     pub(crate) buffers: u64,
     /// Empty slabs, and those that compaction would empty.
     pub(crate) reclaimable: u64,
-    /// Code, stacks, rounding and other holes.
+    /// The rest, such as stacks, rounding and other holes.
     pub(crate) overhead: u64,
 }
 

@@ -34,8 +34,6 @@ mod tests {
         let _ = [
             MADV_COLD,
             portable::MADV_COLD,
-            MADV_DONTDUMP,
-            portable::MADV_DONTDUMP,
             MADV_HUGEPAGE,
             portable::MADV_HUGEPAGE,
             MADV_NOHUGEPAGE,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use nuthatch_budget::{Event, Limits, ProcessState, Report, Share, UNLIMITED};
+use nuthatch_budget::{CODE_MARGIN, Event, Limits, ProcessState, Report, Share, UNLIMITED};
 use nuthatch_config::{CgroupUsage, Config, MemoryLimit, Reading, Settings, SystemMemory};
 use nuthatch_engine::{Among, Compressor, Engine, Rng};
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::defrag::{self, Pace, Scheduler};
 use super::memory::{self, BUDGET};
 use super::slabs::SLABS;
-use super::{allocator, clock, code_pages, compression, os};
+use super::{allocator, clock, compression, os};
 
 /// How often free pages return to the system, and the cgroup's limit is read.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -184,7 +184,6 @@ pub(super) struct Reclaimer {
     /// The bytes of sparse slabs at the last step, and before the running compaction.
     sparse: u64,
     sparse_before: u64,
-    code: code_pages::Trimmer,
     /// When they last grew. In a full cache they do although the allocated bytes stay the same.
     holes_formed: Option<Instant>,
     /// The free bytes that the running release has yet to return.
@@ -206,7 +205,6 @@ impl Reclaimer {
             idle_periods: 0,
             sparse: 0,
             sparse_before: 0,
-            code: code_pages::Trimmer::default(),
             holes_formed: None,
             unreleased: None,
             rng: Rng::new(1),
@@ -256,7 +254,7 @@ impl Reclaimer {
             defrag::Step::Paused(pause) => (Event::Progress, pause),
             defrag::Step::Finished { stuck } => (Event::Compacted { stuck }, Duration::ZERO),
         };
-        // A measurement locks every size class and asks the kernel twice, which is much beside a routine slice.
+        // A measurement locks every size class and asks the kernel, which is much beside a routine slice.
         let is_routine = pace == Pace::Routine && matches!(step, defrag::Step::Paused(_));
         let is_needed = is_due || engine.compresses() || BUDGET.has_unmet_demand();
         if is_routine && !is_needed && began < self.measured + ROUTINE_POLL {
@@ -284,14 +282,12 @@ impl Reclaimer {
             now: clock::since_epoch(),
             idle: slabs.idle,
             sparse: slabs.sparse,
-            code: BUDGET.process_limit().map_or(0, |_| memory::resident_files()),
             is_loading: self.control.is_loading.load(Relaxed),
             is_paused: self.control.is_paused.load(Relaxed),
             compressing_for: compressed.pending_limit,
             is_compressing: compressed.has_worked,
         };
         let next = BUDGET.step(&report, event);
-        self.code.trim(report.code, is_period_over);
         BUDGET.process.stepped.notify_waiters();
         let is_awaited = next == ProcessState::Evicting || BUDGET.has_unmet_demand();
         if is_awaited && BUDGET.is_above_limit(0, 0) {
@@ -355,10 +351,9 @@ impl Reclaimer {
             }
         }
         let external = self.cgroup.as_ref().filter(|_| is_shared).map_or(0, |directory| {
-            let own = || memory::resident().saturating_sub(memory::resident_files());
-            let before = own();
+            let before = memory::anonymous();
             let usage = CgroupUsage::read(directory);
-            usage.other.saturating_add(usage.anonymous.saturating_sub(before.max(own())))
+            usage.other.saturating_add(usage.anonymous.saturating_sub(before.max(memory::anonymous())))
         });
         options.apply(Limits { external, evictable, ..limits });
     }
@@ -389,7 +384,7 @@ impl Reclaimer {
 fn charged_to_cgroup() -> u64 {
     let Some(directory) = CgroupUsage::directory() else { return 0 };
     let usage = CgroupUsage::read(&directory);
-    usage.anonymous + usage.other + memory::resident_files()
+    usage.anonymous + usage.other + CODE_MARGIN
 }
 
 /// The free bytes to return. A full cache keeps some, as far as its target allows, because it will soon need them.

@@ -28,8 +28,9 @@ pub(super) fn database_stats(page: &mut Page, source: &Source<'_>) {
 pub(super) fn memory(page: &mut Page, source: &Source<'_>) {
     let settings = source.node.config.settings();
     let (used, peak) = source.node.peak.sample();
-    let resident = memory::resident();
-    let heap = resident.saturating_sub(memory::resident_files());
+    let statm = memory::Statm::read();
+    let resident = statm.resident;
+    let heap = statm.anonymous();
     let overhead = Overhead::of(source.node, source.databases());
     let (dataset, dataset_share) = overhead.dataset(used);
     page.section("Memory");

@@ -79,7 +79,7 @@ async fn resize(port: u16, container: Container, nodes: usize, access: &Access) 
     }
     let share = container.share(nodes);
     client.command(&["CONFIG", "SET", "memory-limit", &share.to_string()]).await?;
-    while field(&text(&client, &["INFO", "memory"]).await?, "used_memory_rss") as u64 > share {
+    while field(&text(&client, &["INFO", "memory"]).await?, "allocator_resident") as u64 > share {
         sleep(PAUSE).await;
     }
     Ok(())

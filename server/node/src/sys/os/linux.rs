@@ -18,7 +18,6 @@ pub(crate) const UPTIME_CLOCK: ClockId = ClockId::Boottime;
 pub(crate) const MADV_COLLAPSE: Option<c_int> = Some(25);
 
 pub(crate) const MADV_COLD: Option<c_int> = Some(libc::MADV_COLD);
-pub(crate) const MADV_DONTDUMP: Option<c_int> = Some(libc::MADV_DONTDUMP);
 pub(crate) const MADV_HUGEPAGE: Option<c_int> = Some(libc::MADV_HUGEPAGE);
 pub(crate) const MADV_NOHUGEPAGE: Option<c_int> = Some(libc::MADV_NOHUGEPAGE);
 

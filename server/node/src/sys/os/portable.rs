@@ -15,7 +15,6 @@ pub(crate) const UPTIME_CLOCK: ClockId = ClockId::Monotonic;
 
 pub(crate) const MADV_COLLAPSE: Option<c_int> = None;
 pub(crate) const MADV_COLD: Option<c_int> = None;
-pub(crate) const MADV_DONTDUMP: Option<c_int> = None;
 pub(crate) const MADV_HUGEPAGE: Option<c_int> = None;
 pub(crate) const MADV_NOHUGEPAGE: Option<c_int> = None;
 
