@@ -2,6 +2,8 @@
 //!
 //! Each test prints every place that breaks its rule, and what to do instead.
 
+use std::sync::LazyLock;
+
 use nuthatch_cluster_tests::tidy::{Finding, bans, edges, layers, length, source, text};
 
 #[track_caller]
@@ -10,10 +12,11 @@ fn assert_tidy(findings: &[Finding]) {
     assert!(lines.is_empty(), "{} places to mend:\n{}", lines.len(), lines.join("\n"));
 }
 
-fn sources() -> Vec<source::Source> {
-    let sources = source::load().expect("the repository's files are readable");
-    assert!(sources.len() > 20, "the walk found only {} files", sources.len());
-    sources
+fn sources() -> &'static [source::Source] {
+    static SOURCES: LazyLock<Vec<source::Source>> =
+        LazyLock::new(|| source::load().expect("the repository's files are readable"));
+    assert!(SOURCES.len() > 20, "the walk found only {} files", SOURCES.len());
+    &SOURCES
 }
 
 #[test]
@@ -25,22 +28,22 @@ fn crates_depend_inward() {
 
 #[test]
 fn node_modules_import_downward() {
-    assert_tidy(&layers::check(&sources()));
+    assert_tidy(&layers::check(sources()));
 }
 
 #[test]
 fn inner_crates_call_nothing_of_the_world() {
-    assert_tidy(&bans::check(&sources()));
+    assert_tidy(&bans::check(sources()));
 }
 
 #[test]
 fn files_and_functions_are_short() {
-    assert_tidy(&length::check(&sources()));
+    assert_tidy(&length::check(sources()));
 }
 
 #[test]
 fn words_are_in_order() {
-    assert_tidy(&text::check(&sources()));
+    assert_tidy(&text::check(sources()));
 }
 
 /// These methods return an error reply as a value, so unwrapping their result checks only the connection.

@@ -241,17 +241,22 @@ mod tests {
         }
     }
 
+    /// Closes an attribute that the word leaves open.
+    fn balanced(word: &str) -> String {
+        if word.ends_with('(') { format!("{word}x)]") } else { word.to_owned() }
+    }
+
     #[test]
     fn the_server_declares_no_messages_in_rust() {
         for (word, _) in MESSAGES {
-            check_text("server/node/src/a.rs", word, &[(1, word)]);
+            check_text("server/node/src/a.rs", &balanced(word), &[(1, word)]);
         }
     }
 
     #[test]
     fn every_general_ban_can_fail_even_in_tests() {
         for (word, _) in EVERYWHERE {
-            let text = format!("#[cfg(test)]\nmod tests {{\n    {word}(x)]\n}}");
+            let text = format!("#[cfg(test)]\nmod tests {{\n    {}\n}}", balanced(word));
             check_text("client/src/a.rs", &text, &[(3, word)]);
         }
         check_text("client/src/a.rs", "#![allow(unused)]", &[(1, "#![allow(")]);

@@ -7,7 +7,7 @@
 //! code, and read as one: its arms are not counted.
 
 use super::Finding;
-use super::source::{Source, closing_brace};
+use super::source::Source;
 
 /// The most lines a file may have.
 pub const FILE_LINES_MAX: usize = 800;
@@ -45,12 +45,10 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
 
 /// Where the functions with a body begin, and how many lines each has.
 fn functions(source: &Source) -> Vec<(usize, usize)> {
-    let starts = source.words("fn ");
-    let bodies = starts.filter_map(|start| body(&source.code, start).map(|open| (start, open)));
-    bodies
-        .map(|(start, open)| {
-            let first = source.line(start);
-            let last = source.line(closing_brace(&source.code, open));
+    source.functions.iter()
+        .map(|function| {
+            let first = source.line(function.start);
+            let last = source.line(function.end);
             let lines = source.code.lines().skip(first - 1).take(last - first + 1);
             (first, lines.filter(|line| !names_a_command(line)).count())
         })
@@ -60,24 +58,6 @@ fn functions(source: &Source) -> Vec<(usize, usize)> {
 /// Whether a line is, or continues, the pattern of an arm that names a command.
 fn names_a_command(line: &str) -> bool {
     line.trim_start().trim_start_matches("| ").starts_with("C::")
-}
-
-/// Where the body of the function that begins at `start` opens; nothing if it has none.
-fn body(code: &str, start: usize) -> Option<usize> {
-    let mut depth = 0i32;
-    for (offset, byte) in code.bytes().enumerate().skip(start) {
-        match byte {
-            b'(' | b'[' => depth += 1,
-            b')' | b']' => depth -= 1,
-            b'{' if depth == 0 => return Some(offset),
-            b';' if depth == 0 => return None,
-            _ => {}
-        }
-        if depth < 0 {
-            return None;
-        }
-    }
-    None
 }
 
 #[cfg(test)]

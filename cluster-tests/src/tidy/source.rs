@@ -1,12 +1,14 @@
 //! The repository's Rust files, in a form that rules can search.
 //!
-//! [`Source::code`] is the file's text with the contents of comments, strings and character literals replaced by
-//! blanks, byte for byte: lines and columns stay what they were. Test code (below `#[cfg(test)]`, in a file that is
-//! declared so, and in `tests/`) is known, because some rules are for the rest only.
+//! [`Source::code`] is the file's text with comments and literals replaced by blanks, byte for byte: lines and columns stay
+//! what they were. Test code (below `#[cfg(test)]`, in a file that is declared so, and in `tests/`) is known, because some
+//! rules are for the rest only. The scan reads tokens and no syntax tree, so that it sees into macros too.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// One Rust file.
 #[derive(Debug, Clone)]
@@ -15,18 +17,86 @@ pub struct Source {
     pub path: String,
     /// Its text.
     pub text: String,
-    /// Its text without comments and strings.
+    /// Its text without comments and literals.
     pub code: String,
+    /// Each function with a body, from its `fn` to its closing brace.
+    pub(super) functions: Vec<Range<usize>>,
     tests: Vec<Range<usize>>,
+    /// The names in `#[cfg(test)] mod name;`.
+    test_modules: Vec<String>,
 }
 
 impl Source {
     /// A file of that path and text.
+    ///
+    /// # Panics
+    /// If the text does not consist of Rust's tokens.
     pub fn new(path: &str, text: &str) -> Self {
-        let code = blank(text);
-        let whole = path.contains("/tests/") || path.contains("/benches/");
-        let tests = if whole { std::iter::once(0..text.len()).collect() } else { test_modules(&code) };
-        Self { path: path.to_owned(), text: text.to_owned(), code, tests }
+        let mut source = Self {
+            path: path.to_owned(),
+            text: text.to_owned(),
+            code: Vec::from_iter(text.split('\n').map(|line| " ".repeat(line.len()))).join("\n"),
+            functions: Vec::new(),
+            tests: Vec::new(),
+            test_modules: Vec::new(),
+        };
+        source.scan(text.parse().unwrap_or_else(|error| panic!("{path}: {error}")));
+        if path.contains("/tests/") || path.contains("/benches/") {
+            source.tests.push(0..text.len());
+        }
+        source
+    }
+
+    fn scan(&mut self, tokens: TokenStream) {
+        let tokens = Vec::from_iter(tokens);
+        for (index, token) in tokens.iter().enumerate() {
+            let range = token.span().byte_range();
+            // The lexer turns a doc comment into the tokens of an attribute.
+            let text = &self.text[range.clone()];
+            if text.starts_with("//") || text.starts_with("/*") {
+                continue;
+            }
+            self.note_item(range.start, &tokens[index..]);
+            match token {
+                TokenTree::Literal(_) => {}
+                TokenTree::Ident(_) | TokenTree::Punct(_) => self.keep(range),
+                TokenTree::Group(group) => {
+                    self.keep(range.start..range.start + 1);
+                    self.scan(group.stream());
+                    self.keep(range.end - 1..range.end);
+                }
+            }
+        }
+    }
+
+    fn keep(&mut self, range: Range<usize>) {
+        self.code.replace_range(range.clone(), &self.text[range]);
+    }
+
+    /// Notes the function or test item, if one begins with these tokens.
+    fn note_item(&mut self, start: usize, tokens: &[TokenTree]) {
+        let is_test = self.text[start..].starts_with("#[cfg(test)]");
+        let is_function = matches!(tokens, [TokenTree::Ident(word), TokenTree::Ident(_), ..] if word == "fn");
+        if !is_test && !is_function {
+            return;
+        }
+        for (index, token) in tokens.iter().enumerate() {
+            match token {
+                TokenTree::Group(body) if body.delimiter() == Delimiter::Brace => {
+                    let items = if is_test { &mut self.tests } else { &mut self.functions };
+                    return items.push(start..body.span().byte_range().end);
+                }
+                TokenTree::Punct(end) if end.as_char() == ';' => {
+                    if let [.., TokenTree::Ident(word), name] = &tokens[..index]
+                        && word == "mod"
+                    {
+                        self.test_modules.push(name.to_string());
+                    }
+                    return;
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Whether the byte at that offset is in test code.
@@ -94,7 +164,7 @@ fn mark_test_files(sources: &mut [Source]) {
             .iter()
             .any(|stem| source.path.strip_prefix(stem).is_some_and(|rest| rest.starts_with(['.', '/'])))
         {
-            source.tests = std::iter::once(0..source.text.len()).collect();
+            source.tests.push(0..source.text.len());
         }
     }
 }
@@ -106,132 +176,7 @@ fn declared_test_files(source: &Source) -> Vec<String> {
         Some((folder, "lib" | "main")) => folder,
         _ => stem,
     };
-    let behind =
-        source.code.match_indices("#[cfg(test)]").map(|(offset, mark)| &source.code[offset + mark.len()..]);
-    let names = behind.filter_map(|rest| {
-        let (head, _) = rest.split_once([';', '{'])?;
-        let declares = rest.as_bytes().get(head.len()) == Some(&b';');
-        let name = head.trim().rsplit_once("mod ").filter(|_| declares)?.1;
-        Some(format!("{folder}/{name}"))
-    });
-    names.collect()
-}
-
-/// The extents of the modules in braces under `#[cfg(test)]`.
-fn test_modules(code: &str) -> Vec<Range<usize>> {
-    let mut ranges = Vec::new();
-    for (offset, _) in code.match_indices("#[cfg(test)]") {
-        let head = code[offset..].find(['{', ';']).map(|at| offset + at);
-        if let Some(open) = head.filter(|&at| code.as_bytes()[at] == b'{') {
-            ranges.push(offset..closing_brace(code, open) + 1);
-        }
-    }
-    ranges
-}
-
-/// Where the brace that opens at `open` closes; the end of the code if it never does.
-pub(super) fn closing_brace(code: &str, open: usize) -> usize {
-    let mut depth = 0usize;
-    for (offset, byte) in code.bytes().enumerate().skip(open) {
-        match byte {
-            b'{' => depth += 1,
-            b'}' => {
-                depth = depth.saturating_sub(1);
-                if depth == 0 {
-                    return offset;
-                }
-            }
-            _ => {}
-        }
-    }
-    code.len().saturating_sub(1)
-}
-
-/// The text with comments, strings and characters blanked.
-fn blank(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut out = bytes.to_vec();
-    let mut at = 0;
-    while at < bytes.len() {
-        let end = at + opaque(&bytes[at..], at.checked_sub(1).map(|before| bytes[before]));
-        if end == at {
-            at += 1;
-            continue;
-        }
-        for byte in &mut out[at..end] {
-            if *byte != b'\n' {
-                *byte = b' ';
-            }
-        }
-        at = end;
-    }
-    // Whole literals were blanked, so that what is left is whole characters.
-    String::from_utf8_lossy(&out).into_owned()
-}
-
-/// How long the comment or literal is that begins here; 0 if none does.
-fn opaque(rest: &[u8], before: Option<u8>) -> usize {
-    let in_word = before.is_some_and(|b| b.is_ascii_alphanumeric() || b == b'_');
-    match rest {
-        [b'/', b'/', ..] => rest.iter().position(|&b| b == b'\n').unwrap_or(rest.len()),
-        [b'/', b'*', ..] => block_comment(rest),
-        [b'"', ..] => quoted(rest, b'"'),
-        [b'r', b'"' | b'#', ..] if !in_word => raw_string(rest, 1),
-        [b'b', b'r', b'"' | b'#', ..] if !in_word => raw_string(rest, 2),
-        [b'\'', b'\\', ..] => quoted(rest, b'\''),
-        // A character is closed right behind it; what is not is a lifetime.
-        [b'\'', first, ..] => {
-            let len = match first {
-                0..0xc0 => 1,
-                0xc0..0xe0 => 2,
-                0xe0..0xf0 => 3,
-                0xf0.. => 4,
-            };
-            if rest.get(1 + len) == Some(&b'\'') { len + 2 } else { 0 }
-        }
-        _ => 0,
-    }
-}
-
-fn block_comment(rest: &[u8]) -> usize {
-    let (mut depth, mut at) = (0, 0);
-    while at < rest.len() {
-        match &rest[at..] {
-            [b'/', b'*', ..] => (depth, at) = (depth + 1, at + 2),
-            [b'*', b'/', ..] => {
-                (depth, at) = (depth - 1, at + 2);
-                if depth == 0 {
-                    return at;
-                }
-            }
-            _ => at += 1,
-        }
-    }
-    rest.len()
-}
-
-fn quoted(rest: &[u8], quote: u8) -> usize {
-    let mut at = 1;
-    while at < rest.len() {
-        match rest[at] {
-            b'\\' => at += 2,
-            byte if byte == quote => return at + 1,
-            _ => at += 1,
-        }
-    }
-    rest.len()
-}
-
-fn raw_string(rest: &[u8], prefix: usize) -> usize {
-    let hashes = rest[prefix..].iter().take_while(|&&b| b == b'#').count();
-    if rest.get(prefix + hashes) != Some(&b'"') {
-        return 0;
-    }
-    let mut end = vec![b'"'];
-    end.extend(std::iter::repeat_n(b'#', hashes));
-    let body = prefix + hashes + 1;
-    let found = rest[body..].windows(end.len()).position(|window| window == end.as_slice());
-    found.map_or(rest.len(), |at| body + at + end.len())
+    source.test_modules.iter().map(|name| format!("{folder}/{name}")).collect()
 }
 
 #[cfg(test)]
@@ -241,7 +186,7 @@ mod tests {
     #[test]
     fn comments_and_literals_are_blanked() {
         let text =
-            "a(); // b()\nlet s = \"c() \\\" d\"; /* e /* f */ g */ 'x'; '\\''; r#\"h\" i\"#; j::<'a>('é')";
+            "a(); // b()\n/// é()\nlet s = \"c() \\\" d\"; /* e /* f */ g */ 'x'; '\\''; r#\"h\" i\"#; j::<'a>('é')";
         let code = Source::new("x.rs", text).code;
         assert_eq!(code.split_whitespace().collect::<Vec<_>>().join(" "), "a(); let s = ; ; ; ; j::<'a>( )");
         assert_eq!(code.len(), text.len());
