@@ -45,7 +45,9 @@ pub fn check(sources: &[Source]) -> Vec<Finding> {
 
 /// Where the functions with a body begin, and how many lines each has.
 fn functions(source: &Source) -> Vec<(usize, usize)> {
-    source.functions.iter()
+    source
+        .functions
+        .iter()
         .map(|function| {
             let first = source.line(function.start);
             let last = source.line(function.end);

@@ -185,8 +185,7 @@ mod tests {
 
     #[test]
     fn comments_and_literals_are_blanked() {
-        let text =
-            "a(); // b()\n/// é()\nlet s = \"c() \\\" d\"; /* e /* f */ g */ 'x'; '\\''; r#\"h\" i\"#; j::<'a>('é')";
+        let text = "a(); // b()\n/// é()\nlet s = \"c() \\\" d\"; /* e /* f */ g */ 'x'; '\\''; r#\"h\" i\"#; j::<'a>('é')";
         let code = Source::new("x.rs", text).code;
         assert_eq!(code.split_whitespace().collect::<Vec<_>>().join(" "), "a(); let s = ; ; ; ; j::<'a>( )");
         assert_eq!(code.len(), text.len());

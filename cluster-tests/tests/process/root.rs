@@ -69,6 +69,7 @@ mod slow_snapshots;
 mod small_nodes;
 mod snapshot_memory;
 mod stalls;
+mod standalone;
 mod standby;
 mod standby_cli;
 mod standby_roles;

@@ -1,69 +1,35 @@
-//! The whole server in this process, spoken to over loopback sockets as clients do.
+//! One standalone server, spoken to byte by byte.
 //!
 //! What belongs here needs a socket to be true: order and completeness of replies however the bytes are cut, memory
 //! that a slow reader costs, connections that end. Commands have their tests beside them.
 
-#[path = "loopback/following.rs"]
 mod following;
-#[path = "loopback/limits.rs"]
 mod limits;
-#[path = "loopback/migrate.rs"]
 mod migrate;
-#[path = "loopback/observed.rs"]
 mod observed;
-#[path = "loopback/replica.rs"]
 mod replica;
-#[path = "loopback/together.rs"]
 mod together;
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::net::TcpListener;
 
-use nuthatch_config::{Config, Program, Request};
-use nuthatch_harness::Connection as Client;
-use nuthatch_node::{Node, Prepared, StartError};
+use nuthatch_harness::{Connection as Client, Kind, Server, TIMEOUT, eventually, free_port, wait_for};
 
-/// The binary's own, which counts what is allocated.
-#[global_allocator]
-static ALLOCATOR: nuthatch_node::Allocator = nuthatch_node::Allocator;
+use crate::SERVER;
 
-/// A server on a port of its own, ended when dropped.
-struct Server {
-    address: SocketAddr,
-    node: Arc<Node>,
-    thread: Option<JoinHandle<Result<(), StartError>>>,
+fn start(options: &[&str]) -> Server {
+    Server::standalone(SERVER, &[&["--enable-debug-command", "local"], options].concat())
 }
 
-impl Server {
-    fn start(options: &[&str]) -> Self {
-        let fixed = ["--port", "0", "--bind", "127.0.0.1", "--loglevel", "nothing", "--io-threads", "2"];
-        // By default, the other tests' memory would count against a cgroup's limit.
-        let words = fixed.iter().chain(&["--memory-limit", "0"]).chain(options);
-        let arguments: Vec<_> = words.map(|&word| word.to_owned()).collect();
-        let config = match Config::from_arguments(Program::Server, &arguments) {
-            Ok(Request::Run(config)) => *config,
-            other => panic!("{other:?}"),
-        };
-        let prepared = Prepared::new(config).expect("a server");
-        let (address, node) = (prepared.addresses().expect("addresses")[0], prepared.node());
-        Self { address, node, thread: Some(thread::spawn(|| prepared.run())) }
-    }
-
-    fn connect(&self) -> Client {
-        Client::new(TcpStream::connect(self.address).expect("a connection"))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.node.stop();
-        let ended = self.thread.take().map(|thread| thread.join());
-        if !thread::panicking() {
-            ended.expect("a thread").expect("no panic").expect("a clean end");
-        }
-    }
+/// The server's only client. The connection that waited for its start may take a moment to end.
+fn connect_alone(server: &Server) -> Client {
+    let connect = || {
+        let mut client = server.connect();
+        let info = client.ask("INFO clients").map_err(|error| error.to_string())?;
+        let is_alone = info.as_text().is_some_and(|info| info.contains("\nconnected_clients:1\r"));
+        is_alone.then_some(client).ok_or(format!("{info:?}"))
+    };
+    wait_for(connect).expect("no other client is left")
 }
 
 /// A request as clients write it.
@@ -74,26 +40,22 @@ fn request(words: &[&str]) -> String {
 
 /// What a node says that cannot start.
 fn refusal(options: &[&str]) -> String {
-    let arguments: Vec<_> = options.iter().map(|&word| word.to_owned()).collect();
-    match Config::from_arguments(Program::Server, &arguments) {
-        Ok(Request::Run(config)) => match Prepared::new(*config) {
-            Ok(_) => panic!("{options:?} start"),
-            Err(error) => error.to_string(),
-        },
-        Ok(other) => panic!("{other:?}"),
-        Err(error) => error.to_string(),
-    }
+    let mut server = Server::stopped(Kind::Standalone, SERVER, options);
+    server.try_restart().expect_err("it cannot start");
+    assert_eq!(server.process().wait().code(), Some(1));
+    let log = server.log();
+    log.lines().find_map(|line| line.strip_prefix("nuthatch: ")).expect(&log).to_owned()
 }
 
 #[test]
-#[ignore = "needs ip_nonlocal_bind off"]
 fn a_node_that_cannot_start_names_the_option_at_fault() {
+    // Real time: the kernel refuses the addresses.
     let absent = refusal(&["--port", "0", "--bind", "192.0.2.1"]);
     assert!(absent.starts_with("option 'bind': cannot listen on 192.0.2.1:0: "), "{absent}");
     let unsaid = refusal(&["--port", "0", "--bind", ""]);
     assert!(unsaid.starts_with("option 'bind' names no address"), "{unsaid}");
-    let server = Server::start(&[]);
-    let taken = refusal(&["--port", &server.address.port().to_string(), "--bind", "127.0.0.1"]);
+    let server = start(&[]);
+    let taken = refusal(&["--port", &server.port.to_string()]);
     assert!(taken.starts_with("option 'port': cannot listen on 127.0.0.1:"), "{taken}");
     let nowhere = refusal(&["--port", "0", "--dir", "/nowhere/at/all"]);
     let expected =
@@ -103,7 +65,8 @@ fn a_node_that_cannot_start_names_the_option_at_fault() {
 
 #[test]
 fn a_long_pipeline_is_answered_in_order() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     let requests: String = (0..5000)
         .map(|n| request(&["SET", &format!("k{n}"), &n.to_string()]) + &request(&["GET", &format!("k{n}")]))
@@ -114,7 +77,8 @@ fn a_long_pipeline_is_answered_in_order() {
 
 #[test]
 fn a_synchronous_flush_is_answered_when_the_memory_is_free() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     for flush in [&["FLUSHALL"][..], &["FLUSHDB", "SYNC"]] {
         let sets: String = (0..20_000).map(|n| request(&["SET", &format!("{{t}}{n}"), "x"])).collect();
@@ -129,7 +93,8 @@ fn a_synchronous_flush_is_answered_when_the_memory_is_free() {
 
 #[test]
 fn however_the_bytes_are_cut_the_replies_are_the_same() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let requests = request(&["SET", "a", "some value"])
         + "\r\nPING \"two words\"\r\n"
         + &request(&["GET", "a"])
@@ -146,7 +111,8 @@ fn however_the_bytes_are_cut_the_replies_are_the_same() {
 
 #[test]
 fn large_values_come_back_whole() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     let value = "0123456789abcdef".repeat(500_000);
     client.check(request(&["SET", "large", &value]) + &request(&["PING"]), "+OK\r\n+PONG\r\n");
@@ -157,23 +123,23 @@ fn large_values_come_back_whole() {
 
 #[test]
 fn a_client_that_does_not_read_costs_little_and_loses_nothing() {
+    simulate!();
     // All replies together are far beyond the limit, and never held together.
-    let server = Server::start(&["--client-output-buffer-limit", "normal", "1mb", "0", "0"]);
+    let server = start(&["--client-output-buffer-limit", "normal", "1mb", "0", "0"]);
     let (mut slow, mut other) = (server.connect(), server.connect());
     let value = "x".repeat(64 * 1024);
     slow.check(request(&["SET", "k", &value]), "+OK\r\n");
     let count = 1000;
     slow.send(request(&["GET", "k"]).repeat(count));
     // The server works until the sockets are full, and then keeps the replies of one batch.
-    let kept: usize = loop {
+    let mut kept: usize = 0;
+    eventually("the sockets are full", || {
         other.send(request(&["CLIENT", "LIST"]));
         let list = other.bulk();
         let sizes = list.split("omem=").skip(1).map(|rest| rest.split(' ').next().unwrap_or_default());
-        let kept = sizes.map(|size| size.parse().expect("a number")).max().unwrap_or(0);
-        if kept > 0 {
-            break kept;
-        }
-    };
+        kept = sizes.map(|size| size.parse().expect("a number")).max().unwrap_or(0);
+        kept > 0
+    });
     assert!(kept < 1024 * 1024, "{kept}");
     let reply = format!("${}\r\n{value}\r\n", value.len());
     (0..count).for_each(|_| slow.expect(&reply));
@@ -181,7 +147,8 @@ fn a_client_that_does_not_read_costs_little_and_loses_nothing() {
 
 #[test]
 fn a_reader_beyond_its_limit_is_disconnected() {
-    let server = Server::start(&["--client-output-buffer-limit", "normal", "1000000", "0", "0"]);
+    simulate!();
+    let server = start(&["--client-output-buffer-limit", "normal", "1000000", "0", "0"]);
     let mut client = server.connect();
     let value = "x".repeat(30_000_000);
     client.check(request(&["SET", "k", &value]), "+OK\r\n");
@@ -193,7 +160,8 @@ fn a_reader_beyond_its_limit_is_disconnected() {
 
 #[test]
 fn a_reply_that_is_too_long_for_its_client_is_not_finished() {
-    let server = Server::start(&["--client-output-buffer-limit", "normal", "1mb", "0", "0"]);
+    simulate!();
+    let server = start(&["--client-output-buffer-limit", "normal", "1mb", "0", "0"]);
     let (mut client, mut other) = (server.connect(), server.connect());
     other.check(request(&["HSET", "h", "field", "value"]), ":1\r\n");
     // All of it would take minutes, and gigabytes.
@@ -206,7 +174,8 @@ fn a_reply_that_is_too_long_for_its_client_is_not_finished() {
 
 #[test]
 fn a_password_is_kept_as_it_was_sent_or_refused() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.send("*4\r\n$6\r\nCONFIG\r\n$3\r\nSET\r\n$11\r\nrequirepass\r\n$1\r\n");
     client.write_all(b"\xe9\r\n").expect("sent");
@@ -218,8 +187,9 @@ fn a_password_is_kept_as_it_was_sent_or_refused() {
 
 #[test]
 fn nobody_reads_on_behind_a_reply_that_was_cut_short() {
+    simulate!();
     let limits = ["normal", "1mb", "0", "0", "replica", "1mb", "0", "0", "pubsub", "1mb", "0", "0"];
-    let server = Server::start(&[&["--client-output-buffer-limit"], &limits[..]].concat());
+    let server = start(&[&["--client-output-buffer-limit"], &limits[..]].concat());
     let mut client = server.connect();
     client.check(request(&["SET", "k", &"x".repeat(100_000)]), "+OK\r\n");
     let keys = [&["MGET"], &["k"; 50][..]].concat();
@@ -229,7 +199,8 @@ fn nobody_reads_on_behind_a_reply_that_was_cut_short() {
 
 #[test]
 fn who_breaks_the_protocol_hears_why_after_the_replies_and_is_closed() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     for (bytes, error) in [
         ("*1\r\n!4\r\n", "-ERR Protocol error: expected '$', got '!'\r\n"),
         ("*99999999999\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
@@ -244,7 +215,8 @@ fn who_breaks_the_protocol_hears_why_after_the_replies_and_is_closed() {
 
 #[test]
 fn who_speaks_http_is_disconnected_before_more_of_it_runs() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     for line in ["POST / HTTP/1.1\r\n", "Host: example\r\n"] {
         let mut client = server.connect();
         client.check(request(&["PING"]) + line + "PING\r\n", "+PONG\r\n");
@@ -254,7 +226,8 @@ fn who_speaks_http_is_disconnected_before_more_of_it_runs() {
 
 #[test]
 fn a_password_is_asked_for() {
-    let server = Server::start(&["--requirepass", "secret"]);
+    simulate!();
+    let server = start(&["--requirepass", "secret"]);
     let mut client = server.connect();
     client.check(request(&["GET", "a"]), "-NOAUTH Authentication required.\r\n");
     client.check(
@@ -285,8 +258,9 @@ fn a_password_is_asked_for() {
 
 #[test]
 fn connections_end_when_they_should() {
-    let server = Server::start(&["--maxclients", "3"]);
-    let (mut first, mut idle, mut last) = (server.connect(), server.connect(), server.connect());
+    simulate!();
+    let server = start(&["--maxclients", "3"]);
+    let (mut first, mut idle, mut last) = (connect_alone(&server), server.connect(), server.connect());
     idle.check(request(&["CLIENT", "SETNAME", "idle"]), "+OK\r\n");
     last.check(request(&["QUIT"]) + &request(&["PING"]), "+OK\r\n");
     last.expect_closed();
@@ -299,39 +273,33 @@ fn connections_end_when_they_should() {
 }
 
 #[test]
-#[ignore = "needs all of 127.0.0.0/8, and ip_nonlocal_bind off"]
 fn the_node_moves_to_another_port_and_address() {
-    let server = Server::start(&[]);
+    // Real time: the kernel refuses the addresses.
+    let server = start(&[]);
     let mut client = server.connect();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a socket");
     let port = |socket: &TcpListener| socket.local_addr().expect("an address").port();
     let refused = "-ERR CONFIG SET failed (possibly related to argument 'port') - Unable to listen on this port. Check server logs.";
     client.talk(&[(&format!("CONFIG SET port {}", port(&taken)), refused)]);
     server.connect().talk(&[("PING", "+PONG")]);
-    drop(taken);
-    // Another test may take a free port first.
-    let free = loop {
-        let free = port(&TcpListener::bind("127.0.0.1:0").expect("a socket"));
-        client.send(format!("CONFIG SET port {free}\r\n"));
-        if client.line() == "+OK" {
-            break free;
-        }
-    };
-    let connect = |host: &str| TcpStream::connect((host, free)).map(Client::new);
-    connect("127.0.0.1").expect("a connection").talk(&[("PING", "+PONG")]);
+    let free = free_port();
+    client.talk(&[(&format!("CONFIG SET port {free}"), "+OK")]);
+    let connect = |host: u8| Client::connect(([127, 0, 0, host], free).into(), TIMEOUT);
+    connect(1).expect("a connection").talk(&[("PING", "+PONG")]);
     // At addresses that overlap with those before, and at one that is not this machine's.
     let refused = "-ERR CONFIG SET failed (possibly related to argument 'bind') - Failed to bind to specified addresses.";
     client.talk(&[("CONFIG SET bind 127.0.0.2", "+OK"), ("CONFIG SET bind 192.0.2.1", refused)]);
-    connect("127.0.0.2").expect("a connection").talk(&[("PING", "+PONG")]);
-    assert!(connect("127.0.0.1").is_err());
+    connect(2).expect("a connection").talk(&[("PING", "+PONG")]);
+    assert!(connect(1).is_err());
     client.talk(&[("CONFIG SET bind *", "+OK")]);
-    connect("127.0.0.1").expect("a connection").talk(&[("PING", "+PONG")]);
+    connect(1).expect("a connection").talk(&[("PING", "+PONG")]);
 }
 
 #[test]
 fn there_are_no_more_clients_than_allowed() {
-    let server = Server::start(&["--maxclients", "1"]);
-    let mut first = server.connect();
+    simulate!();
+    let server = start(&["--maxclients", "1"]);
+    let mut first = connect_alone(&server);
     first.check(request(&["PING"]), "+PONG\r\n");
     let mut second = server.connect();
     second.expect("-ERR max number of clients reached\r\n");
@@ -342,7 +310,8 @@ fn there_are_no_more_clients_than_allowed() {
 
 #[test]
 fn who_waits_holds_nobody_up_and_keeps_the_order() {
-    let server = Server::start(&["--enable-debug-command", "local", "--io-threads", "1"]);
+    simulate!();
+    let server = start(&["--io-threads", "1"]);
     let (mut waiting, mut other) = (server.connect(), server.connect());
     waiting.send(request(&["BLPOP", "none", "0"]) + &request(&["PING"]));
     other.check(request(&["PING"]), "+PONG\r\n");
@@ -356,7 +325,8 @@ fn who_waits_holds_nobody_up_and_keeps_the_order() {
 
 #[test]
 fn sessions_are_their_own() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut one, mut two) = (server.connect(), server.connect());
     one.check(request(&["SELECT", "9"]) + &request(&["SET", "a", "nine"]), "+OK\r\n+OK\r\n");
     two.check(request(&["GET", "a"]), "$-1\r\n");
@@ -380,7 +350,8 @@ fn sessions_are_their_own() {
 
 #[test]
 fn info_counts_what_happened() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.check(
         request(&["SET", "a", "1"]) + &request(&["GET", "a"]) + &request(&["GET", "b"]),
@@ -412,17 +383,20 @@ fn info_counts_what_happened() {
 
 #[test]
 fn shutdown_ends_the_server_without_a_reply() {
-    let server = Server::start(&[]);
+    simulate!();
+    let mut server = start(&[]);
     let mut client = server.connect();
     client.check(request(&["SHUTDOWN", "ABORT"]), "-ERR No shutdown in progress.\r\n");
     client.check(request(&["SHUTDOWN", "SAVE", "NOSAVE"]), "-ERR syntax error\r\n");
     client.send(request(&["SHUTDOWN", "NOSAVE"]));
     client.expect_closed();
+    assert!(server.process().wait().success());
 }
 
 #[test]
 fn subscribers_hear_what_is_published_in_order() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
     subscriber.check(
         request(&["SUBSCRIBE", "a", "b"]),
@@ -450,7 +424,8 @@ fn subscribers_hear_what_is_published_in_order() {
 
 #[test]
 fn a_publisher_hears_itself_after_the_reply() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.send(request(&["HELLO", "3"]));
     client.send(request(&["ECHO", "ready"]));
@@ -472,7 +447,8 @@ fn a_publisher_hears_itself_after_the_reply() {
 /// would wait for good.
 #[test]
 fn who_has_not_authenticated_and_does_not_read_is_ended() {
-    let server = Server::start(&["--requirepass", "secret"]);
+    simulate!();
+    let server = start(&["--requirepass", "secret"]);
     let mut client = server.connect();
     let requests = request(&["SET", "x", "5"]).repeat(1000);
     while client.write_all(requests.as_bytes()).is_ok() {}
@@ -480,7 +456,8 @@ fn who_has_not_authenticated_and_does_not_read_is_ended() {
 
 #[test]
 fn a_subscriber_that_does_not_read_is_ended() {
-    let server = Server::start(&["--client-output-buffer-limit", "pubsub", "1mb", "0", "0"]);
+    simulate!();
+    let server = start(&["--client-output-buffer-limit", "pubsub", "1mb", "0", "0"]);
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
     subscriber.check(request(&["SUBSCRIBE", "a"]), "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n");
     let message = "x".repeat(100_000);
@@ -497,7 +474,8 @@ fn a_subscriber_that_does_not_read_is_ended() {
 
 #[test]
 fn debug_says_how_long_a_string_is() {
-    let server = Server::start(&["--enable-debug-command", "local"]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.talk(&[
         ("MSET key hallo number 5", "+OK"),
@@ -512,7 +490,8 @@ fn debug_says_how_long_a_string_is() {
 
 #[test]
 fn events_on_keys_are_published() {
-    let server = Server::start(&["--notify-keyspace-events", "KEA"]);
+    simulate!();
+    let server = start(&["--notify-keyspace-events", "KEA"]);
     let (mut subscriber, mut client) = (server.connect(), server.connect());
     subscriber.check(request(&["PSUBSCRIBE", "__key*"]), "*3\r\n$10\r\npsubscribe\r\n$6\r\n__key*\r\n:1\r\n");
     client.check(request(&["SET", "k", "v"]), "+OK\r\n");
@@ -529,7 +508,8 @@ fn events_on_keys_are_published() {
 
 #[test]
 fn a_monitor_sees_commands_in_their_order_and_no_passwords() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut monitor, mut client) = (server.connect(), server.connect());
     monitor.check(request(&["MONITOR"]), "+OK\r\n");
     monitor.check(request(&["GET", "a"]), "-ERR Replica can't interact with the keyspace\r\n");
@@ -555,7 +535,8 @@ fn a_monitor_sees_commands_in_their_order_and_no_passwords() {
 
 #[test]
 fn a_subscriber_that_wants_no_replies_hears_its_subscriptions() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
     subscriber.send(request(&["CLIENT", "REPLY", "OFF"]));
     subscriber.check(request(&["SUBSCRIBE", "a"]), "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n");
@@ -566,11 +547,14 @@ fn a_subscriber_that_wants_no_replies_hears_its_subscriptions() {
 
 #[test]
 fn a_port_that_was_chosen_is_shown() {
-    let server = Server::start(&[]);
+    // Real time: the kernel chooses the port.
+    let mut server = Server::stopped(Kind::Standalone, SERVER, &["--port", "0"]);
+    server.spawn().expect("the binary runs");
+    let logged = || server.log().split_once(" port=")?.1.split_whitespace().next()?.parse().ok();
+    server.port = wait_for(|| logged().ok_or(())).expect("it logs its port");
     let mut client = server.connect();
     client.send(request(&["CONFIG", "GET", "port"]));
     client.expect("*2\r\n$4\r\nport\r\n");
-    assert_eq!(client.bulk(), server.address.port().to_string());
-    client.send(request(&["INFO", "server"]));
-    assert!(client.bulk().contains(&format!("tcp_port:{}\r\n", server.address.port())));
+    assert_eq!(client.bulk(), server.port.to_string());
+    assert_eq!(server.info("tcp_port"), server.port.to_string());
 }

@@ -1,10 +1,9 @@
 //! Commands and clients that are refused because of the state of the server: no memory or descriptors left, too few
 //! replicas.
 //!
-//! The node's own allocator is that of these tests, so that what is used is known. A limit of one byte is always exceeded,
-//! one of a terabyte never.
+//! A limit of one byte is always exceeded, one of a terabyte never.
 
-use super::Server;
+use super::start;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 const ABORTED: &str =
@@ -12,7 +11,8 @@ const ABORTED: &str =
 
 #[test]
 fn commands_that_need_memory_are_refused_when_there_is_none() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.talk(&[
         ("SET a 1", "+OK"),
@@ -33,7 +33,8 @@ fn commands_that_need_memory_are_refused_when_there_is_none() {
 
 #[test]
 fn keys_make_room_if_the_policy_lets_them() {
-    let server = Server::start(&["--maxmemory-policy", "volatile-lru"]);
+    simulate!();
+    let server = start(&["--maxmemory-policy", "volatile-lru"]);
     let mut client = server.connect();
     client.talk(&[
         ("SET a 1 EX 1000", "+OK"),
@@ -54,7 +55,8 @@ fn keys_make_room_if_the_policy_lets_them() {
 
 #[test]
 fn while_there_is_no_memory_no_write_is_queued_and_no_transaction_takes_more() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut one, mut other) = (server.connect(), server.connect());
     let (full, free) = (("CONFIG SET maxmemory 1", "+OK"), ("CONFIG SET maxmemory 0", "+OK"));
     one.talk(&[("SET a 1", "+OK"), ("MULTI", "+OK"), ("GET a", "+QUEUED")]);
@@ -81,7 +83,8 @@ fn while_there_is_no_memory_no_write_is_queued_and_no_transaction_takes_more() {
 
 #[test]
 fn writes_are_refused_while_there_are_too_few_replicas() {
-    let server = Server::start(&["--min-slaves-to-write", "1"]);
+    simulate!();
+    let server = start(&["--min-slaves-to-write", "1"]);
     let mut client = server.connect();
     let refused = "-NOREPLICAS Not enough good replicas to write.";
     client.talk(&[
@@ -102,8 +105,9 @@ fn writes_are_refused_while_there_are_too_few_replicas() {
 
 #[test]
 fn there_are_no_more_clients_than_the_system_lets_open() {
+    // Real time: the limit of descriptors is the kernel's.
     // As many descriptors no system has.
-    let server = Server::start(&["--maxclients", "4294967295"]);
+    let server = start(&["--maxclients", "4294967295"]);
     let mut client = server.connect();
     client.send("CONFIG GET maxclients\r\n");
     client.expect("*2\r\n$10\r\nmaxclients\r\n");
@@ -120,7 +124,8 @@ fn there_are_no_more_clients_than_the_system_lets_open() {
 
 #[test]
 fn the_lua_heap_has_a_limit_that_can_be_changed() {
-    let server = Server::start(&["--lua-memory-limit", "1mb"]);
+    simulate!();
+    let server = start(&["--lua-memory-limit", "1mb"]);
     let mut client = server.connect();
     let script = "EVAL \"local t = {} for i = 1, 30000 do t[i] = {i} end return #t\" 0";
     client.talk(&[
@@ -133,7 +138,8 @@ fn the_lua_heap_has_a_limit_that_can_be_changed() {
 
 #[test]
 fn a_request_that_has_written_is_never_told_to_retry() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     let failed = "-ERR Failed in a script or transaction that writes; its writes stay applied: cause";
     for code in ["TRYAGAIN", "MOVED", "ASK", "CLUSTERDOWN"] {

@@ -1,6 +1,6 @@
 //! A server that follows a primary: one that is played here, word by word, so that it can also misbehave.
 
-use std::net::TcpListener;
+use std::thread;
 
 use super::*;
 
@@ -27,7 +27,9 @@ impl Primary {
     }
 
     fn accept(&self) -> Link {
-        Link(Client::new(self.0.accept().expect("a follower").0))
+        let stream = self.0.accept().expect("a follower").0;
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+        Link(Client::new(stream))
     }
 
     /// Takes a follower through its introduction; the link, and what it asks for.
@@ -81,7 +83,8 @@ impl Link {
 
 #[test]
 fn all_data_comes_and_then_every_change() {
-    let (server, primary) = (Server::start(&[]), Primary::new());
+    simulate!();
+    let (server, primary) = (start(&[]), Primary::new());
     let mut client = server.connect();
     client.talk(&[("SET old 1", "+OK"), (&primary.order(), "+OK")]);
     let (mut link, asked) = primary.welcome();
@@ -108,7 +111,8 @@ fn all_data_comes_and_then_every_change() {
 
 #[test]
 fn the_primary_is_a_client_that_can_be_killed() {
-    let (server, primary) = (Server::start(&[]), Primary::new());
+    simulate!();
+    let (server, primary) = (start(&[]), Primary::new());
     let mut client = server.connect();
     client.talk(&[("CLIENT KILL TYPE master", ":0"), (&primary.order(), "+OK")]);
     let (mut link, _) = primary.welcome();
@@ -129,7 +133,8 @@ fn the_primary_is_a_client_that_can_be_killed() {
 
 #[test]
 fn a_transaction_that_is_cut_off_comes_again_whole() {
-    let (server, primary) = (Server::start(&[]), Primary::new());
+    simulate!();
+    let (server, primary) = (start(&[]), Primary::new());
     let mut client = server.connect();
     client.talk(&[(&primary.order(), "+OK")]);
     let (mut link, _) = primary.welcome();
@@ -161,7 +166,8 @@ fn a_transaction_that_is_cut_off_comes_again_whole() {
 
 #[test]
 fn a_primary_that_makes_no_sense_harms_nothing() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     // Each time it is another primary and the first attempt, for which nobody pauses.
     let mut attempt = |nonsense: &[u8], stage: fn(&Primary) -> Link| {
@@ -209,7 +215,8 @@ fn a_primary_that_makes_no_sense_harms_nothing() {
 
 #[test]
 fn a_primary_may_not_ask_or_end_anything() {
-    let (server, primary) = (Server::start(&[]), Primary::new());
+    simulate!();
+    let (server, primary) = (start(&[]), Primary::new());
     let mut client = server.connect();
     for refused in ["SHUTDOWN NOSAVE", "KEYS *", "BLPOP nothing 0", "CONFIG SET maxclients 1", "TS.ADD s * 1"]
     {
@@ -226,21 +233,15 @@ fn a_primary_may_not_ask_or_end_anything() {
         link.0.read_to_end(&mut rest).expect("it ends the link");
         let name = refused.split(' ').next().expect("a word");
         // It notes why after it has closed the link.
-        loop {
-            client.send("INFO replication\r\n");
-            let info = client.bulk();
-            if info.contains(&format!("cannot be applied: {name}")) {
-                break;
-            }
-            thread::yield_now();
-        }
+        server.await_text("INFO replication", &format!("cannot be applied: {name}"));
     }
     client.talk(&[("GET a", "$1\r\n1"), ("REPLICAOF NO ONE", "+OK")]);
 }
 
 #[test]
 fn what_needs_a_moment_for_itself_gets_one_whoever_else_wants_it() {
-    let (server, primary) = (&Server::start(&[]), Primary::new());
+    // Real time: threads run in parallel.
+    let (server, primary) = (&start(&[]), Primary::new());
     server.connect().talk(&[(&primary.order(), "+OK")]);
     let (mut link, _) = primary.welcome();
     link.say(format!("+FULLRESYNC {REPLID} 0\r\n${}\r\n", DATA.len()));

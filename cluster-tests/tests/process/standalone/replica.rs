@@ -1,20 +1,13 @@
 //! Clients that follow the server as replicas of Redis do, and the file that it keeps its data in.
 
 use std::os::unix::fs::PermissionsExt;
-
-use tempfile::TempDir;
+use std::thread;
 
 use super::*;
 
-fn directory() -> TempDir {
-    TempDir::with_prefix("nuthatch-replica-").expect("the temporary directory is writable")
-}
-
-/// Starts a server that has its files there.
-fn start_in(directory: &TempDir, options: &[&str]) -> Server {
-    // On a slow machine, a PING would appear in the streams that these tests compare.
-    let fixed = ["--dir", directory.path().to_str().expect("text"), "--repl-ping-replica-period", "3600"];
-    Server::start(&fixed.into_iter().chain(options.iter().copied()).collect::<Vec<_>>())
+/// On a slow machine, a PING would appear in the streams that these tests compare.
+fn start_without_pings() -> Server {
+    start(&["--repl-ping-replica-period", "3600"])
 }
 
 /// Becomes a replica; the snapshot.
@@ -41,8 +34,8 @@ fn next_command(client: &mut Client) -> String {
 
 #[test]
 fn a_replica_is_sent_the_data_and_then_every_change() {
-    let directory = directory();
-    let server = start_in(&directory, &[]);
+    simulate!();
+    let server = start_without_pings();
     let (mut client, mut replica) = (server.connect(), server.connect());
     client.talk(&[("SET a 1", "+OK"), ("RPUSH l x", ":1")]);
     let snapshot = follow(&mut replica);
@@ -62,7 +55,7 @@ fn a_replica_is_sent_the_data_and_then_every_change() {
         "FLUSHALL",
     ];
     for command in expected {
-        assert_eq!(next_command(&mut replica,), command);
+        assert_eq!(next_command(&mut replica), command);
     }
     client.talk(&[("CLIENT KILL TYPE replica", ":1"), ("SET c 3", "+OK")]);
     // It is sent nothing any more.
@@ -73,8 +66,8 @@ fn a_replica_is_sent_the_data_and_then_every_change() {
 
 #[test]
 fn a_message_follows_the_writes_that_its_script_made_before() {
-    let directory = directory();
-    let server = start_in(&directory, &[]);
+    simulate!();
+    let server = start_without_pings();
     let mut replica = server.connect();
     follow(&mut replica);
     let script = "redis.call('SET', 'a', 1) return redis.call('PUBLISH', 'c', 'm')";
@@ -86,8 +79,8 @@ fn a_message_follows_the_writes_that_its_script_made_before() {
 
 #[test]
 fn who_wants_only_functions_is_sent_no_keys() {
-    let directory = directory();
-    let server = start_in(&directory, &[]);
+    simulate!();
+    let server = start_without_pings();
     let mut replica = server.connect();
     replica.talk(&[
         ("SET somekey 1", "+OK"),
@@ -102,8 +95,8 @@ fn who_wants_only_functions_is_sent_no_keys() {
 
 #[test]
 fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
-    let directory = directory();
-    let server = start_in(&directory, &[]);
+    // Real time: threads run in parallel.
+    let server = start_without_pings();
     let mut writer = server.connect();
     writer.talk(&[("SET n 0", "+OK")]);
     let check_replicas = || {
@@ -119,7 +112,7 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
                 other => panic!("{other:x} begins no small number"),
             };
             assert_eq!(
-                (next_command(&mut replica,), next_command(&mut replica,)),
+                (next_command(&mut replica), next_command(&mut replica)),
                 ("SELECT 0".to_owned(), "INCR n".to_owned())
             );
             let mut observer = server.connect();
@@ -127,7 +120,7 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
             let seen: i64 = observer.bulk().parse().expect("a number");
             // So many commands had been run at least: none of them is missing in between.
             for _ in number + 1..seen {
-                assert_eq!(next_command(&mut replica,), "INCR n");
+                assert_eq!(next_command(&mut replica), "INCR n");
             }
             drop(replica);
         }
@@ -144,40 +137,25 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
 
 #[test]
 fn what_was_saved_is_there_after_the_next_start() {
-    let directory = directory();
-    let server = start_in(&directory, &[]);
-    let mut client = server.connect();
-    client.talk(&[("SET a 1", "+OK"), ("HSET h f v", ":1"), ("SAVE", "+OK"), ("SET b 1", "+OK")]);
-    drop((client, server));
-    let server = start_in(&directory, &[]);
+    simulate!();
+    let mut server = start(&[]);
+    server.connect().talk(&[("SET a 1", "+OK"), ("HSET h f v", ":1"), ("SAVE", "+OK"), ("SET b 1", "+OK")]);
+    server.signal("TERM");
+    assert!(server.process().wait().success());
+    server.restart();
     server.connect().talk(&[("DBSIZE", ":2"), ("GET a", "$1\r\n1"), ("HGET h f", "$1\r\nv")]);
 }
 
 #[test]
 fn a_save_that_fails_harms_nothing_and_a_damaged_file_is_not_started_with() {
-    let directory = directory();
-    let server = start_in(&directory, &["--dbfilename", "taken"]);
-    std::fs::create_dir_all(directory.path().join("taken/by-something")).expect("a directory");
+    simulate!();
+    let mut server = start(&["--dbfilename", "taken"]);
+    std::fs::create_dir_all(server.dir().join("taken/by-something")).expect("a directory");
     server.connect().talk(&[("SET a 1", "+OK"), ("SAVE", "-ERR"), ("GET a", "$1\r\n1")]);
-    let left: Vec<_> = std::fs::read_dir(directory.path()).expect("a directory").collect();
-    assert_eq!(left.len(), 1, "{left:?}");
-    drop(server);
-    std::fs::write(directory.path().join("dump.rdb"), b"REDIS0011\x00\x01").expect("a file");
-    let arguments = [
-        "--port",
-        "0",
-        "--dir",
-        directory.path().to_str().expect("text"),
-        "--loglevel",
-        "nothing",
-        "--memory-limit",
-        "0",
-    ];
-    let arguments: Vec<_> = arguments.iter().map(|&word| word.to_owned()).collect();
-    let Ok(Request::Run(config)) = Config::from_arguments(Program::Server, &arguments) else {
-        panic!("arguments")
-    };
-    let error = Prepared::new(*config).err().expect("no start").to_string();
+    assert_eq!(server.files(), ["log", "taken"]);
+    std::fs::write(server.dir().join("dump.rdb"), b"REDIS0011\x00\x01").expect("a file");
+    server.set_options(&[]);
+    let error = server.try_restart().expect_err("no start").to_string();
     assert!(
         error.contains("it is cut off after 11 bytes") && error.contains("move the file away"),
         "{error}"
@@ -187,31 +165,34 @@ fn a_save_that_fails_harms_nothing_and_a_damaged_file_is_not_started_with() {
 /// Who makes copies of it is often another user.
 #[test]
 fn a_saved_file_has_the_permissions_of_any_new_file() {
-    let directory = directory();
-    start_in(&directory, &[]).connect().talk(&[("SAVE", "+OK")]);
-    std::fs::write(directory.path().join("other"), "").expect("a file");
-    let mode = |name| directory.path().join(name).metadata().expect("a file").permissions().mode();
+    simulate!();
+    let server = start(&[]);
+    server.ok("SAVE");
+    std::fs::write(server.dir().join("other"), "").expect("a file");
+    let mode = |name| server.dir().join(name).metadata().expect("a file").permissions().mode();
     assert_eq!(mode("dump.rdb"), mode("other"));
 }
 
 /// In a container one may be killed again and again, and has the same process id each time.
 #[test]
 fn what_a_killed_server_has_left_unfinished_is_removed() {
-    let directory = directory();
+    simulate!();
+    let mut server = Server::stopped(Kind::Standalone, SERVER, &[]);
     let names = ["nuthatch-a.unfinished", "nuthatch-b.unfinished", "temp-1.rdb"];
-    let paths = names.map(|name| directory.path().join(name));
+    let paths = names.map(|name| server.dir().join(name));
     paths.iter().for_each(|path| std::fs::write(path, "").expect("a file"));
     // Another server is still at it.
     let held = std::fs::File::open(&paths[1]).expect("it is there");
     held.lock().expect("nobody else has it");
-    start_in(&directory, &[]).connect().talk(&[("SET a 1", "+OK"), ("SAVE", "+OK")]);
+    server.restart();
+    server.connect().talk(&[("SET a 1", "+OK"), ("SAVE", "+OK")]);
     assert_eq!(paths.map(|path| path.exists()), [false, true, true], "one is Redis'");
 }
 
 #[test]
 fn a_node_that_is_told_to_follow_takes_no_writes() {
-    let directory = directory();
-    let server = start_in(&directory, &[]);
+    simulate!();
+    let server = start_without_pings();
     let read_only = "-READONLY You can't write against a read only replica.";
     server.connect().talk(&[
         ("SET a 1", "+OK"),

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use super::{Client, Server, request};
+use super::{Client, request, start};
 
 /// The line of INFO about a command.
 fn stats_of(client: &mut Client, command: &str) -> String {
@@ -20,7 +20,8 @@ fn microseconds(stats: &str) -> u64 {
 
 #[test]
 fn a_command_that_is_answered_later_is_timed_to_its_end_and_once() {
-    let server = Server::start(&["--enable-debug-command", "local"]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = silent.local_addr().expect("an address").port();
@@ -36,7 +37,8 @@ fn a_command_that_is_answered_later_is_timed_to_its_end_and_once() {
 
 #[test]
 fn percentiles_are_shown_while_they_are_tracked() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.talk(&[("GET k", "$-1")]);
     client.send("INFO latencystats\r\n");
@@ -48,7 +50,8 @@ fn percentiles_are_shown_while_they_are_tracked() {
 
 #[test]
 fn the_last_command_of_a_client_is_shown_whatever_became_of_it() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut one, mut other) = (server.connect(), server.connect());
     one.send("CLIENT ID\r\n");
     let id = one.line().trim_start_matches(':').to_owned();
@@ -67,7 +70,8 @@ fn the_last_command_of_a_client_is_shown_whatever_became_of_it() {
 
 #[test]
 fn commands_of_scripts_name_the_caller_and_are_counted_like_others() {
-    let server = Server::start(&["--slowlog-log-slower-than", "0"]);
+    simulate!();
+    let server = start(&["--slowlog-log-slower-than", "0"]);
     let mut client = server.connect();
     client.send(request(&["EVAL", "redis.call('get', 'k') return redis.pcall('get')", "0"]));
     assert!(client.line().starts_with("-ERR Wrong number of args calling Redis command from script"));
@@ -82,7 +86,8 @@ fn commands_of_scripts_name_the_caller_and_are_counted_like_others() {
 
 #[test]
 fn a_digest_that_is_none_names_no_script() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     let unknown = "-NOSCRIPT No matching script. Please use EVAL.";
     client.talk(&[

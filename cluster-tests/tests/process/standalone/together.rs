@@ -2,24 +2,22 @@
 
 use std::thread;
 
-use super::{Client, Server, request};
+use super::{Client, eventually, request, start};
 
 /// Waits until so many clients are blocked.
 fn until_blocked(control: &mut Client, count: usize) {
     let line = format!("blocked_clients:{count}\r");
-    loop {
+    eventually(&line, || {
         control.send(request(&["INFO", "clients"]));
-        if control.bulk().split('\n').any(|found| found == line) {
-            return;
-        }
-        thread::yield_now();
-    }
+        control.bulk().split('\n').any(|found| found == line)
+    });
 }
 
 /// What redis-server 7.0.15 sends, byte by byte: the array of EXEC is as short as its commands want it.
 #[test]
 fn replies_are_switched_within_a_transaction() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut one = server.connect();
     let queued = |commands: &str| {
         let count = commands.lines().count() - 1;
@@ -37,7 +35,8 @@ fn replies_are_switched_within_a_transaction() {
 
 #[test]
 fn transactions_answer_as_those_of_redis() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut one, mut other) = (server.connect(), server.connect());
     one.talk(&[
         ("EXEC", "-ERR EXEC without MULTI"),
@@ -85,7 +84,8 @@ fn transactions_answer_as_those_of_redis() {
 
 #[test]
 fn a_watched_key_that_another_changes_stops_the_transaction() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut one, mut other) = (server.connect(), server.connect());
     for (command, stopped) in [("SET a 2", true), ("GET a", false), ("FLUSHALL", true)] {
         one.talk(&[("SET a 1", "+OK"), ("WATCH a b", "+OK")]);
@@ -101,7 +101,8 @@ fn a_watched_key_that_another_changes_stops_the_transaction() {
 
 #[test]
 fn transactions_of_both_kinds_are_whole_among_threads() {
-    let server = &Server::start(&[]);
+    // Real time: threads run in parallel.
+    let server = &start(&[]);
     thread::scope(|threads| {
         for client in 0..4 {
             threads.spawn(move || {
@@ -128,7 +129,8 @@ fn transactions_of_both_kinds_are_whole_among_threads() {
 
 #[test]
 fn a_database_is_emptied_counted_and_listed_at_one_moment() {
-    let server = &Server::start(&[]);
+    // Real time: threads run in parallel.
+    let server = &start(&[]);
     let (mut writer, mut reader) = (server.connect(), server.connect());
     thread::scope(|threads| {
         let written = threads.spawn(move || {
@@ -152,7 +154,8 @@ fn a_database_is_emptied_counted_and_listed_at_one_moment() {
 
 #[test]
 fn a_blocked_client_is_served_and_what_it_sent_behind_waits() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut blocked, mut other) = (server.connect(), server.connect());
     blocked.send("SET a 1\r\nBLPOP k l 0\r\nGET a\r\n");
     blocked.expect("+OK\r\n");
@@ -165,7 +168,8 @@ fn a_blocked_client_is_served_and_what_it_sent_behind_waits() {
 
 #[test]
 fn a_wait_ends_when_its_time_is_up_or_somebody_says_so() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut blocked, mut other) = (server.connect(), server.connect());
     blocked.talk(&[
         ("BLPOP k 0.01", "*-1"),
@@ -192,7 +196,8 @@ fn a_wait_ends_when_its_time_is_up_or_somebody_says_so() {
 /// As redis-server 7.0.15 does.
 #[test]
 fn whoever_waits_is_sent_away_when_the_server_becomes_a_replica() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut other = server.connect();
     let mut blocked = ["BLPOP k 0", "WAIT 1 0", "WAITAOF 0 1 0"].map(|command| {
         let mut client = server.connect();
@@ -210,7 +215,8 @@ fn whoever_waits_is_sent_away_when_the_server_becomes_a_replica() {
 
 #[test]
 fn keys_that_anybody_waits_for_are_counted() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut one, mut two, mut other) = (server.connect(), server.connect(), server.connect());
     one.send("BLPOP a b 0\r\n");
     two.send("BZPOPMIN b c 0\r\n");
@@ -221,7 +227,8 @@ fn keys_that_anybody_waits_for_are_counted() {
 
 #[test]
 fn errors_are_counted_that_come_late() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut blocked, mut other) = (server.connect(), server.connect());
     blocked.send("CLIENT ID\r\n");
     let id = blocked.line().trim_start_matches(':').to_owned();
@@ -248,7 +255,8 @@ fn errors_are_counted_that_come_late() {
 
 #[test]
 fn a_client_that_waits_for_the_end_of_a_pause_is_shown_as_blocked() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let (mut paused, mut other) = (server.connect(), server.connect());
     other.talk(&[("CLIENT PAUSE 100000 WRITE", "+OK")]);
     paused.send("SET k 1\r\n");
@@ -266,7 +274,8 @@ fn a_client_that_waits_for_the_end_of_a_pause_is_shown_as_blocked() {
 /// The first word of its name is no command that a pause holds: the thread looked at it again and again, and served nobody else.
 #[test]
 fn a_subcommand_waits_for_the_end_of_a_pause_like_others() {
-    let server = Server::start(&["--io-threads", "1"]);
+    simulate!();
+    let server = start(&["--io-threads", "1"]);
     let (mut paused, mut other) = (server.connect(), server.connect());
     other.talk(&[("CLIENT PAUSE 100000 WRITE", "+OK")]);
     paused.send("FUNCTION FLUSH\r\n");
@@ -278,7 +287,8 @@ fn a_subcommand_waits_for_the_end_of_a_pause_like_others() {
 /// As in Redis 7.2; 7.0 refuses them.
 #[test]
 fn commands_that_may_wait_do_not_in_a_script() {
-    Server::start(&[]).connect().talk(&[
+    simulate!();
+    start(&[]).connect().talk(&[
         ("EVAL \"return redis.call('blpop', 'k', 0)\" 0", "$-1"),
         ("EVAL \"return redis.call('blmove', 'k', 'l', 'left', 'left', 0)\" 0", "$-1"),
         ("EVAL \"return redis.call('bzpopmin', 'k', 0)\" 0", "$-1"),
@@ -293,7 +303,8 @@ fn commands_that_may_wait_do_not_in_a_script() {
 /// SLOWLOG RESET is the first entry of the log that it leaves.
 #[test]
 fn a_command_that_waits_is_in_the_slow_log_once_it_is_served() {
-    let server = Server::start(&["--slowlog-log-slower-than", "0"]);
+    simulate!();
+    let server = start(&["--slowlog-log-slower-than", "0"]);
     let (mut blocked, mut other) = (server.connect(), server.connect());
     other.talk(&[("SLOWLOG RESET", "+OK")]);
     blocked.talk(&[("BLPOP k 0.01", "*-1")]);
@@ -311,7 +322,8 @@ fn a_command_that_waits_is_in_the_slow_log_once_it_is_served() {
 
 #[test]
 fn a_client_that_has_gone_takes_no_element() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut other = server.connect();
     let mut blocked = server.connect();
     blocked.send("BLPOP k 0\r\nPING\r\n");
@@ -329,8 +341,9 @@ fn a_client_that_has_gone_takes_no_element() {
 
 #[test]
 fn elements_reach_blocked_clients_once_and_all_of_them() {
+    // Real time: threads run in parallel.
     const EACH: usize = 100;
-    let server = &Server::start(&[]);
+    let server = &start(&[]);
     let mut seen: Vec<String> = thread::scope(|threads| {
         for pusher in 0..2 {
             threads.spawn(move || {
@@ -364,7 +377,8 @@ fn elements_reach_blocked_clients_once_and_all_of_them() {
 
 #[test]
 fn a_wait_for_replicas_is_one_like_others() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut other = server.connect();
     for (words, in_vain) in [("WAIT 1 0", ":0"), ("WAITAOF 0 1 0", "*2\r\n:0\r\n:0")] {
         let mut gone = server.connect();
@@ -391,7 +405,8 @@ fn a_wait_for_replicas_is_one_like_others() {
 
 #[test]
 fn who_ends_itself_in_a_transaction_hears_nothing_of_the_rest_of_it() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut one = server.connect();
     one.send("CLIENT ID\r\n");
     let id = one.line().trim_start_matches(':').to_owned();
@@ -404,7 +419,8 @@ fn who_ends_itself_in_a_transaction_hears_nothing_of_the_rest_of_it() {
 
 #[test]
 fn who_publishes_to_himself_from_a_script_reads_its_reply_first() {
-    let server = Server::start(&[]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.send("HELLO 3\r\n");
     while client.line() != "*0" {}
@@ -418,7 +434,8 @@ fn who_publishes_to_himself_from_a_script_reads_its_reply_first() {
 
 #[test]
 fn time_stands_still_within_a_transaction() {
-    let server = Server::start(&["--enable-debug-command", "local"]);
+    simulate!();
+    let server = start(&[]);
     let mut client = server.connect();
     client.talk(&[("MULTI", "+OK"), ("SET k v PX 5", "+QUEUED"), ("DEBUG SLEEP 0.03", "+QUEUED")]);
     client.talk(&[("GET k", "+QUEUED"), ("EXISTS k", "+QUEUED")]);
@@ -427,7 +444,8 @@ fn time_stands_still_within_a_transaction() {
 
 #[test]
 fn subscribers_are_answered_in_arrays_unless_it_is_an_error() {
-    Server::start(&[]).connect().talk(&[
+    simulate!();
+    start(&[]).connect().talk(&[
         ("SUBSCRIBE c", "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1"),
         ("PING", "*2\r\n$4\r\npong\r\n$0\r\n"),
         ("PING a", "*2\r\n$4\r\npong\r\n$1\r\na"),
