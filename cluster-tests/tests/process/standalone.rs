@@ -10,7 +10,7 @@ mod observed;
 mod replica;
 mod together;
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
 
 use nuthatch_harness::{Connection as Client, Kind, Server, TIMEOUT, eventually, free_port, wait_for};
@@ -451,7 +451,10 @@ fn who_has_not_authenticated_and_does_not_read_is_ended() {
     let server = start(&["--requirepass", "secret"]);
     let mut client = server.connect();
     let requests = request(&["SET", "x", "5"]).repeat(1000);
-    while client.write_all(requests.as_bytes()).is_ok() {}
+    // The replies to so many are far more than the sockets hold.
+    let error = (0..2000).find_map(|_| client.write_all(requests.as_bytes()).err()).expect("it is ended");
+    assert!(matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset), "{error}");
+    server.connect().talk(&[("AUTH secret", "+OK"), ("EXISTS x", ":0")]);
 }
 
 #[test]
@@ -461,14 +464,10 @@ fn a_subscriber_that_does_not_read_is_ended() {
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
     subscriber.check(request(&["SUBSCRIBE", "a"]), "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n");
     let message = "x".repeat(100_000);
-    loop {
+    eventually("nobody gets the message", || {
         publisher.send(request(&["PUBLISH", "a", &message]));
-        let mut reply = [0; 4];
-        publisher.read_exact(&mut reply).expect("a count");
-        if reply == *b":0\r\n" {
-            break;
-        }
-    }
+        publisher.line() == ":0"
+    });
     publisher.check(request(&["PUBSUB", "CHANNELS"]), "*0\r\n");
 }
 

@@ -373,6 +373,7 @@ impl EffectLog {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use nuthatch_engine::Effect;
 
     use super::*;
@@ -628,12 +629,15 @@ mod tests {
         assert_eq!(kept.try_into_mut().expect("it is the last reference").capacity(), counted);
     }
 
-    #[tokio::test]
-    async fn who_waits_is_woken_by_the_first_of_many() {
+    #[test]
+    fn who_waits_is_woken_by_the_first_of_many() {
         let log = EffectLog::default();
-        (0..100).for_each(|_| set(&log, b"a", b"1"));
-        log.grown().await;
-        set(&log, b"a", b"1");
-        log.grown().await;
+        let is_woken = || log.grown().now_or_never().is_some();
+        assert!(!is_woken());
+        for writes in [100, 1] {
+            (0..writes).for_each(|_| set(&log, b"a", b"1"));
+            assert!(is_woken(), "{writes} writes wake nobody");
+            assert!(!is_woken(), "{writes} writes wake twice");
+        }
     }
 }
