@@ -25,8 +25,6 @@ mod transport;
 
 pub use crate::cli::run;
 pub use crate::cluster::metadata::raft_log::RaftLog;
-pub use crate::server::{Prepared, StartError};
-pub use crate::state::Node;
 pub use crate::sys::allocator::Allocator;
 
 /// Places at which a test can stop or kill the process.

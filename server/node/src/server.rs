@@ -12,7 +12,6 @@ mod service;
 pub(crate) mod upkeep;
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -58,7 +57,7 @@ use crate::transport::unix::UnixSocket;
 
 /// The node could not start. `Display` is one line.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     /// It cannot listen there.
     #[error(
         "option '{option}': cannot listen on {address}: {source}; free the port, or choose another \
@@ -110,7 +109,7 @@ pub enum StartError {
 }
 
 /// A node that listens and does not serve yet.
-pub struct Prepared {
+pub(crate) struct Prepared {
     node: Arc<Node>,
     control: Option<Control>,
     loading: Loading,
@@ -121,7 +120,7 @@ pub struct Prepared {
 
 impl Prepared {
     /// Takes the configured addresses and builds the parts.
-    pub fn new(config: Config) -> Result<Self, StartError> {
+    pub(crate) fn new(config: Config) -> Result<Self, StartError> {
         let settings = config.settings();
         log::set_format(settings.log_format);
         if let Some(path) = &settings.logfile {
@@ -210,24 +209,8 @@ impl Prepared {
         }
     }
 
-    /// What the node's threads share.
-    #[must_use]
-    pub fn node(&self) -> Arc<Node> {
-        Arc::clone(&self.node)
-    }
-
-    /// Where it listens.
-    pub fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        self.listeners.iter().map(std::net::TcpListener::local_addr).collect()
-    }
-
-    /// Serves until the node is asked to end, by a signal, by SHUTDOWN or by [`Node::stop`].
-    pub fn run(self) -> Result<(), StartError> {
-        self.run_with(|| ())
-    }
-
-    /// Like [`Self::run`], and calls `on_ready` once the data is loaded.
-    pub(crate) fn run_with(self, on_ready: impl FnOnce()) -> Result<(), StartError> {
+    /// Serves until the node is asked to end, by a signal or by SHUTDOWN. Calls `on_ready` once the data is loaded.
+    pub(crate) fn run(self, on_ready: impl FnOnce()) -> Result<(), StartError> {
         let Self { node, control, loading, listeners, http, unix } = self;
         let settings = Arc::clone(&node.config.settings());
         let service = Service::start(&settings);

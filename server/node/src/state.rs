@@ -58,7 +58,7 @@ use crate::transport::listening::Listening;
 use crate::transport::tls::Tls;
 
 /// What all threads of a node share.
-pub struct Node {
+pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) engine: Arc<Engine>,
     /// Frees large values that are gone.
@@ -315,7 +315,7 @@ impl Node {
 
     /// Has the node end, without anything that is to be done before (`ending`). Scripts go on until a node of a cluster has
     /// handed over.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stopping.send_replace(true);
     }
 

@@ -67,7 +67,7 @@ fn serve(config: Config, mut daemon: Option<Daemon>) -> ExitCode {
             tracing::warn!(%error, "Cannot detach from the terminal");
         }
     };
-    let result = Prepared::new(config).and_then(|prepared| prepared.run_with(on_ready));
+    let result = Prepared::new(config).and_then(|prepared| prepared.run(on_ready));
     daemon.into_iter().for_each(Daemon::hold_parent);
     let Err(error) = result else { return ExitCode::SUCCESS };
     if has_logfile {

@@ -99,7 +99,7 @@ pub(crate) struct ControlOptions {
 
 /// Why the control plane cannot start. One line that names what is wrong.
 #[derive(Debug, thiserror::Error)]
-pub enum ControlError {
+pub(crate) enum ControlError {
     /// The metadata file.
     #[error(transparent)]
     Log(#[from] RaftLogError),

@@ -43,7 +43,7 @@ const REPLACE_FILE: &str = "move the file away to start without its data, or put
 /// A file cannot be loaded. `Display` says what to do about it.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot load {}: {reason}", path.display())]
-pub struct CannotLoad {
+pub(crate) struct CannotLoad {
     path: PathBuf,
     reason: String,
 }

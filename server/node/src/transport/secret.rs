@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq;
 /// The option's value cannot be sent as a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("cluster-secret must be 1 to 512 visible ASCII characters")]
-pub struct InvalidSecret;
+pub(crate) struct InvalidSecret;
 
 /// What the nodes of one cluster share, or nothing.
 #[derive(Clone, Default)]

@@ -18,7 +18,7 @@ pub(crate) const LOOPBACK: &str = "127.0.0.1";
     "cannot announce '{0}': 'cluster-announce-ip' and 'cluster-announce-hostname' must not \
          contain spaces, commas, '@' or '='"
 )]
-pub struct InvalidAnnounce(String);
+pub(crate) struct InvalidAnnounce(String);
 
 /// What the configuration says.
 #[derive(Debug, Clone, PartialEq, Eq)]

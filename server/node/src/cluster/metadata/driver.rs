@@ -56,7 +56,7 @@ type Answer = oneshot::Sender<Result<Outcome, NotTaken>>;
 
 /// Why the thread cannot go on. The process must end.
 #[derive(Debug, thiserror::Error)]
-pub enum Fatal {
+pub(crate) enum Fatal {
     /// The disk.
     #[error(transparent)]
     Disk(#[from] RaftLogError),

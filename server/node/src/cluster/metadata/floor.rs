@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
     oldest = ClusterVersion::OLDEST,
     release = ClusterVersion::OLDEST_RELEASE
 )]
-pub struct OlderPeer(pub(super) String);
+pub(crate) struct OlderPeer(pub(super) String);
 
 #[derive(Debug, Clone)]
 pub(super) enum PeerVersion {
