@@ -37,6 +37,7 @@ const ROOMS: &[Room] = &[
         others: Some(&[
             "bitflags",
             "bytes",
+            "crc",
             "crc16",
             "itoa",
             "prost",

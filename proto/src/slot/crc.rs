@@ -6,42 +6,14 @@
 //! Kounavis and Berry, 2005). Short keys have no chain worth breaking and go to the crate `crc16`, which is also what
 //! the tests compare with.
 
+use crc::{CRC_16_XMODEM, Crc, Table};
 use crc16::{State, XMODEM};
 
-/// The polynomial of XMODEM, highest bit first.
-const POLYNOMIAL: u16 = 0x1021;
-
-/// How many bytes are taken at a time.
+/// How many bytes are taken at a time. The loop of `crc` takes 16, and so goes through most of a typical key byte by byte.
 const SLICE: usize = 8;
 
 /// `TABLES[n][byte]`: what a byte contributes when `n` more follow it in its slice.
-static TABLES: [[u16; 256]; SLICE] = tables();
-
-const fn tables() -> [[u16; 256]; SLICE] {
-    let mut tables = [[0u16; 256]; SLICE];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = (byte as u16) << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ POLYNOMIAL };
-            bit += 1;
-        }
-        tables[0][byte] = crc;
-        byte += 1;
-    }
-    let mut n = 1;
-    while n < SLICE {
-        let mut byte = 0;
-        while byte < 256 {
-            let before = tables[n - 1][byte];
-            tables[n][byte] = (before << 8) ^ tables[0][(before >> 8) as usize];
-            byte += 1;
-        }
-        n += 1;
-    }
-    tables
-}
+static TABLES: [[u16; 256]; 16] = *Crc::<u16, Table<16>>::new(&CRC_16_XMODEM).table();
 
 /// The checksum of these bytes.
 #[inline]
