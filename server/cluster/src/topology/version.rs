@@ -25,12 +25,14 @@ impl ClusterVersion {
     pub const V4: Self = Self(4);
     /// From here on, a shard's last epoch that began from disk is stored.
     pub const V5: Self = Self(5);
+    /// From here on, a migration's connection begins with a preface.
+    pub const V9: Self = Self(9);
     /// The lowest version at which this build runs a cluster: that of the previous release. It opens the files of all lower ones.
     pub const OLDEST: Self = Self(8);
     /// The first release of [`Self::OLDEST`].
     pub const OLDEST_RELEASE: &str = "0.1.7";
     /// The highest version that this build supports.
-    pub const LATEST: Self = Self(8);
+    pub const LATEST: Self = Self::V9;
 
     /// The version in a message, where a missing one means [`Self::V1`].
     pub fn from_wire(number: Option<u32>) -> Self {
