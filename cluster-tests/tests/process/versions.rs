@@ -1,5 +1,6 @@
 //! The cluster version. `clients/rolling_upgrade.py` covers the same with a real older release.
 
+mod migrations;
 mod older_peer;
 mod released;
 

@@ -5,7 +5,6 @@
 //! [`outbox`] queues Raft messages, and [`direct`] frames the replication stream. Whatever a peer sends is bounded in
 //! size, number and time.
 
-mod announced;
 pub(crate) mod bind;
 pub(crate) mod callers;
 pub(crate) mod credentials;

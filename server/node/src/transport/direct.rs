@@ -107,8 +107,7 @@ impl Line {
 
     /// One that was accepted because it begins with [`PREFACE`].
     pub(crate) fn accepted(incoming: Incoming) -> Self {
-        let (mut come, stream, place) = incoming.into_parts();
-        come.advance(PREFACE.len());
+        let (come, stream, place) = incoming.into_parts();
         let (source, writer) = split(stream);
         Self { reader: Reader { source, come: come.into(), most: SAID_MAX }, writer, place }
     }

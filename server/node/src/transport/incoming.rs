@@ -1,8 +1,10 @@
 //! Connections of other nodes, counted and sorted: the cluster port has its own limit, and two threads that serve it.
 //!
 //! Each accepted connection holds a place until it is closed; when there is none left, further connections are closed
-//! at once. A failed accept (no descriptor left) is waited out, never retried in a loop. What a connection is for is in its
-//! first bytes ([`announced`](super::announced)); they are read here, and given to who serves it as if they had not been.
+//! at once. A failed accept (no descriptor left) is waited out, never retried in a loop.
+//!
+//! Calls are short, and others wait for them: a vote, a proposal, a beat. So a stream of data has a connection of its own, which
+//! begins with a preface that says what it is for. Any other connection is served as calls are.
 
 use std::io;
 use std::pin::Pin;
@@ -20,8 +22,8 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
-use super::announced::{HEAD_MAX, Purpose, purpose};
 use super::callers::{Caller, Callers};
+use super::direct::{FORWARDING_PREFACE, PREFACE};
 use super::tls::Tls;
 use crate::sys::clock;
 
@@ -37,6 +39,18 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the TLS handshake and the first bytes of a connection may take.
 const HEAD_DEADLINE: Duration = Duration::from_secs(5);
 
+/// How a connection for migrations begins. gRPC follows.
+pub(super) const MIGRATION_PREFACE: &[u8; PREFACE.len()] = b"NUTHATCH SLOTS1\r\n";
+
+/// What a connection is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Calls,
+    Migrations,
+    Replication,
+    Forwarding,
+}
+
 /// One among the connections that others have opened, while it lasts.
 #[derive(Debug)]
 pub(crate) struct Place {
@@ -51,7 +65,7 @@ pub(crate) struct Connections(mpsc::Receiver<Incoming>);
 /// A connection that holds its place.
 #[derive(Debug)]
 pub(crate) struct Incoming {
-    /// What has been read of it.
+    /// What has been read of it, apart from a preface.
     head: Bytes,
     stream: Stream,
     place: Place,
@@ -143,24 +157,31 @@ async fn sort(socket: TcpStream, place: Place, tls: Arc<Tls>, ways: Ways) {
     let Ok(Ok((purpose, accepted))) = timeout(HEAD_DEADLINE, opening).await else { return };
     let way = match purpose {
         Purpose::Calls => ways.calls,
-        Purpose::Data => ways.data,
-        Purpose::Copies => ways.copies,
+        Purpose::Migrations => ways.data,
+        Purpose::Replication => ways.copies,
         Purpose::Forwarding => ways.links,
     };
     // An error means that the node is stopping.
     let _ = way.send(accepted).await;
 }
 
-async fn read_head(stream: &mut Stream) -> io::Result<(Purpose, Bytes)> {
-    let mut head = BytesMut::with_capacity(HEAD_MAX);
-    loop {
+/// Returns the purpose, and the bytes that it has read behind the preface.
+async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Purpose, Bytes)> {
+    const PREFACES: [(&[u8], Purpose); 3] = [
+        (MIGRATION_PREFACE, Purpose::Migrations),
+        (PREFACE, Purpose::Replication),
+        (FORWARDING_PREFACE, Purpose::Forwarding),
+    ];
+    let mut head = BytesMut::with_capacity(PREFACE.len());
+    while PREFACES.iter().any(|(preface, _)| preface.len() > head.len() && preface.starts_with(&head)) {
         if stream.read_buf(&mut head).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if let Some(purpose) = purpose(&head) {
-            return Ok((purpose, head.freeze()));
-        }
     }
+    let found = PREFACES.into_iter().find(|(preface, _)| head.starts_with(preface));
+    let (preface, purpose) = found.unwrap_or((b"", Purpose::Calls));
+    head.advance(preface.len());
+    Ok((purpose, head.freeze()))
 }
 
 impl Connections {
@@ -224,5 +245,43 @@ impl AsyncWrite for Incoming {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// The purpose and all bytes behind the preface, if the first `cut` bytes arrive before the others.
+    fn read(bytes: &[u8], cut: usize) -> Option<(Purpose, Vec<u8>)> {
+        let mut stream = AsyncReadExt::chain(&bytes[..cut], &bytes[cut..]);
+        let (purpose, head) = read_head(&mut stream).now_or_never()?.ok()?;
+        let (first, second) = stream.into_inner();
+        Some((purpose, [&head[..], first, second].concat()))
+    }
+
+    #[test]
+    fn a_preface_is_known_once_it_has_come_whole() {
+        for (preface, purpose) in [
+            (&MIGRATION_PREFACE[..], Purpose::Migrations),
+            (PREFACE, Purpose::Replication),
+            (FORWARDING_PREFACE, Purpose::Forwarding),
+        ] {
+            for cut in 0..preface.len() {
+                assert_eq!(read(&preface[..cut], 0), None, "{cut} bytes");
+                assert_eq!(read(&[preface, b"more"].concat(), cut), Some((purpose, b"more".to_vec())));
+            }
+        }
+    }
+
+    #[test]
+    fn anything_else_is_served_as_calls_and_loses_no_byte() {
+        for bytes in [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], b"NUTS", b"NUTHATCH COPIES\r?", b"\0"] {
+            for cut in 0..bytes.len() {
+                assert_eq!(read(bytes, cut), Some((Purpose::Calls, bytes.to_vec())));
+            }
+        }
     }
 }

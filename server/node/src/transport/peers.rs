@@ -23,6 +23,7 @@ use nuthatch_proto::rpc::database_inspection_client::DatabaseInspectionClient;
 use nuthatch_proto::rpc::inspection_client::InspectionClient;
 use nuthatch_proto::rpc::{DatabaseReports, InspectRequest, InspectResponse, NodeAddress};
 use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -31,13 +32,14 @@ use tonic::{Response, Status};
 use super::credentials::Credentials;
 use super::dial::Dialer;
 use super::direct::{self, Reader, Writer};
+use super::incoming::MIGRATION_PREFACE;
 use super::tls::Tls;
 use crate::sys::memory::Exempt;
 
 /// The largest message that is read: the topology of the largest cluster is far below, a batch of Raft messages too.
 pub(crate) const MESSAGE_MAX: usize = 16 * 1024 * 1024;
 
-/// How many bytes of a stream of data may be under way. A connection that takes so much is served by the thread that copies.
+/// How many bytes of a stream of data may be under way.
 pub(crate) const BULK_WINDOW: u32 = 4 * 1024 * 1024;
 
 /// How many bytes of it may be in one piece. Each takes a call of the system on both sides.
@@ -211,14 +213,19 @@ impl Peers {
         Ok(self.stub(self.channel(address)?))
     }
 
-    /// A stub on a new connection, for one stream of data at a time. The stream must detect silence itself, because a keepalive
+    /// A stub on a new connection, for one migration at a time. The stream must detect silence itself, because a keepalive
     /// ping would wait behind its data.
-    pub(crate) fn bulk_client(&self, address: &PeerAddress) -> Result<Client, CallError> {
+    pub(crate) fn migration_client(
+        &self,
+        address: &PeerAddress,
+        has_preface: bool,
+    ) -> Result<Client, CallError> {
         let endpoint = endpoint(address)?
             .initial_stream_window_size(BULK_WINDOW)
             .initial_connection_window_size(2 * BULK_WINDOW)
             .max_frame_size(BULK_FRAME);
-        Ok(self.stub(self.connect_lazy(&endpoint, address)))
+        let preface: &[u8] = if has_preface { MIGRATION_PREFACE } else { b"" };
+        Ok(self.stub(self.connect_lazy(&endpoint, address, preface)))
     }
 
     /// A connection to the primary at that address, to greet it on.
@@ -237,11 +244,15 @@ impl Peers {
         Ok(direct::begin(self.dialer.dial(&address.host, address.port).await?, direct::FORWARDING_PREFACE))
     }
 
-    fn connect_lazy(&self, endpoint: &Endpoint, address: &PeerAddress) -> Channel {
+    fn connect_lazy(&self, endpoint: &Endpoint, address: &PeerAddress, preface: &'static [u8]) -> Channel {
         let (dialer, address) = (self.dialer.clone(), address.clone());
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
             let (dialer, address) = (dialer.clone(), address.clone());
-            async move { dialer.dial(&address.host, address.port).await.map(TokioIo::new) }
+            async move {
+                let mut stream = dialer.dial(&address.host, address.port).await?;
+                stream.write_all(preface).await?;
+                io::Result::Ok(TokioIo::new(stream))
+            }
         }))
     }
 
@@ -264,7 +275,7 @@ impl Peers {
             let oldest = channels.open.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| key.clone());
             oldest.and_then(|key| channels.open.remove(&key));
         }
-        let channel = self.connect_lazy(&endpoint, address);
+        let channel = self.connect_lazy(&endpoint, address, b"");
         channels.open.insert(address.clone(), (channel.clone(), now));
         Ok(channel)
     }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use nuthatch_cluster::migration::source::{Facts, Said, Source, Step};
 use nuthatch_cluster::mutation::Mutation;
 use nuthatch_cluster::standby::checkpoint::Note;
-use nuthatch_cluster::topology::{AbortReason, Migration, MigrationId, Topology};
+use nuthatch_cluster::topology::{AbortReason, ClusterVersion, Migration, MigrationId, Topology};
 use nuthatch_engine::Engine;
 use nuthatch_engine::record::Group;
 use nuthatch_proto::ids::ReplicationOffset;
@@ -406,10 +406,14 @@ fn take_back(core: &Core, id: MigrationId) {
 impl Core {
     /// Gives a migration an idle connection to its target, or a new one.
     fn connect(&mut self, id: MigrationId, address: &PeerAddress) -> Result<Client, CallError> {
+        // The previous release knows no preface. A later migration must not inherit a connection without one.
+        if self.shared.view().topology.version() < ClusterVersion::V9 {
+            return self.shared.peers.migration_client(address, false);
+        }
         let idle = &mut self.migrations.idle;
         let client = match idle.iter().position(|(to, _)| to == address) {
             Some(index) => idle.remove(index).1,
-            None => self.shared.peers.bulk_client(address)?,
+            None => self.shared.peers.migration_client(address, true)?,
         };
         if let Some(outgoing) = self.migrations.outgoing.get_mut(&id) {
             outgoing.connection = Some((address.clone(), client.clone()));
