@@ -5,6 +5,8 @@ mod insight;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use nuthatch_harness::{Kind, Server, TIMEOUT, eventually, free_port};
@@ -13,6 +15,7 @@ use nuthatch_tls::{Connector, Identity, Pem, Roots, Stream};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 
+use crate::request_memory::store;
 use crate::{SERVER, join};
 
 /// A server's HTTP port.
@@ -99,6 +102,28 @@ fn metrics_and_the_api_follow_a_standalone_node() {
     eventually("expiry lags", || http.metric("nuthatch_expiry_lag_seconds") > Some(0.5));
     server.ok("DEBUG SET-ACTIVE-EXPIRE 1");
     eventually("expiry catches up", || http.metric("nuthatch_expiry_lag_seconds") < Some(0.5));
+}
+
+#[test]
+fn an_open_console_evicts_nothing_from_a_small_cache() {
+    simulate!();
+    let (server, http) = start(Kind::Standalone, &["--preset", "cache", "--memory-limit", "32mb"]);
+    store(&server, "key:", 0..40_000, 1000);
+    thread::sleep(Duration::from_secs(20));
+    let evicted = server.number("evicted_keys");
+    assert!(evicted > 0, "the cache is not full");
+    thread::scope(|scope| {
+        for name in ["cluster", "history", "slots", "insight", "databases", "hotkeys", "bigkeys", "slowlog"] {
+            scope.spawn(move || {
+                for _ in 0..30 {
+                    assert_eq!(http.get(&format!("/api/v1/{name}")).0, 200);
+                    thread::sleep(Duration::from_secs(1));
+                }
+            });
+        }
+    });
+    assert_eq!(server.number("evicted_keys"), evicted, "{}", server.run("INFO memory"));
+    assert!(server.peak_resident() <= 32 << 20, "{} bytes", server.peak_resident());
 }
 
 #[test]

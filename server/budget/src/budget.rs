@@ -163,6 +163,13 @@ impl<P: Process> Budget<P> {
         self.publish(limits, &state.1);
     }
 
+    /// Lets the process take what was kept free for the console.
+    pub fn note_inspection(&self) {
+        let state = &mut *self.state.lock();
+        state.0.is_inspected = true;
+        self.publish(state.0, &state.1);
+    }
+
     fn publish(&self, limits: Limits, controller: &Controller) {
         let marks = limits.marks(0);
         self.plan.ceiling.set(marks.ceiling);
@@ -325,6 +332,19 @@ impl<P: Process> Budget<P> {
         let data =
             (self.process.allocated() + more).saturating_sub(backlog + buffers + self.get(Account::Arriving));
         data > self.limit_beside(maxmemory, backlog, buffers)
+    }
+
+    /// Whether keys must go although nobody writes. The console's reports count as data, but may use what is kept free for them.
+    pub fn has_excess(&self, maxmemory: u64) -> bool {
+        if !self.is_above_limit(maxmemory, 0) {
+            return false;
+        }
+        let data = self.data();
+        let limits = self.limits();
+        let fits_margin = limits.is_inspected && data <= self.data_limit(0).saturating_add(limits.console);
+        let fits_maxmemory = maxmemory == 0 || data <= maxmemory;
+        let is_calm = self.demand() == 0 && self.above_target(0) == 0;
+        !(fits_margin && fits_maxmemory && is_calm)
     }
 
     /// Whether a write that can evict nothing is refused. Reservations and spare backlog are worth evictions, but no refusal.

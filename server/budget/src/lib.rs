@@ -15,6 +15,8 @@ mod tests;
 
 pub use budget::{Account, BacklogSize, Budget, Process};
 pub use controller::{Admission, DataState, Event, ProcessState, Report};
-pub use limits::{CODE_MARGIN, LARGE, Limits, RESERVED_FROM, SHORT_REPLY, STALL_TIMEOUT, Share, UNLIMITED};
+pub use limits::{
+    CODE_MARGIN, CONSOLE_MARGIN, LARGE, Limits, RESERVED_FROM, SHORT_REPLY, STALL_TIMEOUT, Share, UNLIMITED,
+};
 pub use request::{BLOCK_TIMEOUT, Demand, EVICTION_TIMEOUT, OnShortage, RequestMemory, Shortage, Thread};
 pub use reservation::{Lane, Load, Reservation};

@@ -30,6 +30,9 @@ const MARGIN_MIN: u64 = 4 * MIB;
 const STEP_MIN: u64 = 2 * MIB;
 const HOLES_MIN: u64 = MIB;
 
+/// What the console's threads and reports take while it is open.
+pub const CONSOLE_MARGIN: u64 = 3 * MIB / 2;
+
 /// What a thread may allocate unnoticed.
 const THREAD_MARGIN: u64 = MIB / 4;
 
@@ -150,6 +153,10 @@ pub struct Limits {
     pub evicts: bool,
     /// About how much of the data the policies may evict. [`UNLIMITED`] if that is any key.
     pub evictable: u64,
+    /// What the console needs is kept free, so that opening it evicts nothing. 0 without an HTTP port.
+    pub console: u64,
+    /// The console has been opened, so the process may take that memory.
+    pub is_inspected: bool,
 }
 
 impl Limits {
@@ -163,6 +170,8 @@ impl Limits {
         has_default_backlog: true,
         evicts: true,
         evictable: UNLIMITED,
+        console: 0,
+        is_inspected: false,
     };
 
     pub fn lowest(self) -> u64 {
@@ -223,8 +232,11 @@ impl Limits {
         let step = self.step();
         let ceiling = self.ceiling(self.process);
         let gate = ceiling.saturating_sub(step);
-        let target = gate.saturating_sub(step.max(self.reserve())).min(ceiling.saturating_sub(demand));
-        Marks { ceiling, gate, target, planned: target.saturating_sub(step) }
+        let highest = gate.saturating_sub(step.max(self.reserve()));
+        let without_console = highest.saturating_sub(self.console);
+        let target = if self.is_inspected { highest } else { without_console };
+        let target = target.min(ceiling.saturating_sub(demand));
+        Marks { ceiling, gate, target, planned: target.min(without_console).saturating_sub(step) }
     }
 }
 

@@ -464,6 +464,26 @@ fn only_a_container_needs_a_margin_for_code() {
 }
 
 #[test]
+fn what_the_console_allocates_is_no_excess_while_it_fits_its_margin() {
+    for console in [0, CONSOLE_MARGIN] {
+        let model = Model::with_limit(48 * MIB, true);
+        model.configure(Limits { console, ..model.limits() });
+        model.fill();
+        model.settle();
+        // A full cache may be anywhere below its target.
+        let spare = model.limits().marks(0).target - model.process.resident();
+        model.process.fixed.update(|fixed| fixed + spare);
+        model.note_inspection();
+        model.allocate(MIB / 2);
+        assert_eq!(model.has_excess(0), console == 0);
+        assert_eq!(model.process.resident() > model.limits().marks(0).target, console == 0);
+        assert!(model.has_excess(model.data() - 1), "maxmemory has no margin");
+        model.allocate(CONSOLE_MARGIN);
+        assert!(model.has_excess(0));
+    }
+}
+
+#[test]
 fn eviction_that_frees_nothing_stops() {
     let model = Model::full(160 * MIB, true);
     let full = model.data();

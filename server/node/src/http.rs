@@ -19,6 +19,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::ops::inspect::Inspector;
@@ -76,8 +77,11 @@ async fn add_headers(mut response: Response) -> Response {
 
 /// Builds a response on another thread, so that this one stays free for probes and new clients.
 async fn render(content_type: &'static str, body: impl FnOnce() -> String + Send + 'static) -> Response {
-    match spawn_blocking(body).await {
-        Ok(body) => ([(header::CONTENT_TYPE, content_type)], body).into_response(),
+    // One at a time: each further thread would keep a stack and a heap, for which a small cache must evict keys.
+    static RENDERING: Semaphore = Semaphore::const_new(1);
+    let permit = RENDERING.acquire().await;
+    match spawn_blocking(|| (body(), permit)).await {
+        Ok((body, _permit)) => ([(header::CONTENT_TYPE, content_type)], body).into_response(),
         Err(error) => Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }

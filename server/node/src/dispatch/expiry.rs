@@ -17,7 +17,7 @@ use crate::ops::indexes;
 use crate::state::Node;
 use crate::sys::activity::IDLE_PERIOD;
 use crate::sys::duty_cycle::DutyCycle;
-use crate::sys::memory::{self, BUDGET};
+use crate::sys::memory::BUDGET;
 use crate::sys::workers::{DeferredRequest, RELEASED};
 use crate::sys::{allocator, clock, timer};
 use crate::telemetry::events::{Event, Sample};
@@ -224,7 +224,8 @@ pub(super) fn evict_some(thread: &Thread) -> bool {
             && thread.node.engine.memory_exceeds(*db, own.limit)
             && !thread.node.engine.can_compress(Some(*db), Demand::Load)
     });
-    let is_over = || memory::is_over_limit(&settings) && !thread.node.engine.can_compress(None, Demand::Load);
+    let is_over =
+        || BUDGET.has_excess(settings.maxmemory) && !thread.node.engine.can_compress(None, Demand::Load);
     let is_due = || is_over() || over_limit.clone().next().is_some();
     if !settings.evicts || !is_due() || thread.node.role.is_replica() {
         BUDGET.set_nothing_to_evict(false);

@@ -266,6 +266,7 @@ impl Inspect for Inspector {
     }
 
     async fn inspect(&self, request: &InspectRequest) -> InspectResponse {
+        BUDGET.note_inspection();
         let mut response = InspectResponse::default();
         if request.status {
             response.status = Some(self.status().await);

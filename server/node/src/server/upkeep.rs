@@ -69,7 +69,7 @@ pub(crate) async fn watch(node: &Arc<Node>, threads: &[IoThread]) {
         node.telemetry.sample(now.0);
         node.peak.sample();
         balancer.tick();
-        if memory::is_over_limit(&node.config.settings()) {
+        if memory::BUDGET.has_excess(node.config.settings().maxmemory) {
             node.activity.note();
             Total::OverLimit.add(SAMPLE_EVERY.subsec_millis().into());
             Total::CurrentOverLimit.add(SAMPLE_EVERY.subsec_millis().into());

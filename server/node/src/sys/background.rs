@@ -95,6 +95,7 @@ impl<T: Send + Sync + 'static> Background<T> {
                     last: Some(Arc::new(Cached { value, began, expires })),
                     running_since: None,
                 });
+                super::allocator::before_thread_exit();
             });
             if spawned.is_err() {
                 self.0.send_modify(|state| state.running_since = None);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use nuthatch_budget::{CODE_MARGIN, Event, Limits, ProcessState, Report, Share, UNLIMITED};
+use nuthatch_budget::{CODE_MARGIN, CONSOLE_MARGIN, Event, Limits, ProcessState, Report, Share, UNLIMITED};
 use nuthatch_config::{CgroupUsage, Config, MemoryLimit, Reading, Settings, SystemMemory};
 use nuthatch_engine::{Among, Compressor, Engine, Rng};
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ impl Options {
     }
 
     /// The last measurements are as in [`Limits`].
-    fn apply(&self, Limits { external, evictable, .. }: Limits) {
+    fn apply(&self, Limits { external, evictable, is_inspected, .. }: Limits) {
         // Until the next measurement, new keys do not count as evictable.
         let evictable = if self.spares_keys() { evictable.min(BUDGET.data()) } else { UNLIMITED };
         let limits = Limits {
@@ -72,6 +72,8 @@ impl Options {
             external,
             evictable,
             threads: self.settings.io_threads as u64,
+            console: if self.settings.http_port == 0 { 0 } else { CONSOLE_MARGIN },
+            is_inspected,
         };
         BUDGET.configure(limits);
         BUDGET.process.system.follow(self.system);
