@@ -19,7 +19,7 @@ use super::{clock, headroom};
 
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Writers that wait for memory end a pause early.
-pub(super) const DUTY: DutyCycle = DutyCycle::percent(50);
+const DUTY: DutyCycle = DutyCycle::percent(50);
 /// Loaded data is recompressed until this part of the limit is free, so that the first client evicts nothing.
 const LOAD_MARGIN: u64 = 256;
 const ESTIMATE_REUSE: Reuse = Reuse { age: Duration::from_secs(1), duty: DutyCycle::percent(10) };
@@ -32,6 +32,11 @@ pub(crate) fn free_for_migration(engine: &Engine) -> bool {
     MIGRATION_WAITS_UNTIL.store(clock::now().0 + u64::from(POLL_EVERY.subsec_millis()), Relaxed);
     memory::wake();
     engine.can_compress(None, Demand::Load)
+}
+
+/// The pause after a step that has worked for that time.
+pub(super) fn pause_after(work: Duration) -> Duration {
+    DUTY.pause_after(work).min(POLL_EVERY)
 }
 
 /// What a client's write attributes an excess to.

@@ -237,9 +237,7 @@ impl Reclaimer {
         }
         let compressed = self.compressed;
         let compression_pause = match engine.compresses() {
-            true if compressed.has_worked => {
-                compression::DUTY.pause_after(began.elapsed()).min(compression::POLL_EVERY)
-            }
+            true if compressed.has_worked => compression::pause_after(began.elapsed()),
             true => compression::POLL_EVERY,
             false => PERIOD,
         };
