@@ -141,15 +141,20 @@ fn a_cluster_starts_without_one_member_and_takes_it_back() {
     let _lock = lock_ports();
     let has_oldest =
         |node: &Server| node.cluster_info("cluster_version") == ClusterVersion::OLDEST.to_string();
-    for (fixture, _) in fixtures("cluster") {
-        // No member can confirm a version under this limit.
-        let options = ["--cluster-max-version", "1", "--cluster-require-full-coverage", "no"];
-        let mut nodes = Vec::from(start_cluster(&fixture, [PORTS[1], PORTS[2]], &options));
-        assert_eq!(["SET a 1", "SET c 1"].map(|line| routed(&nodes, line)), ["OK"; 2], "{fixture:?}");
-        assert!(nodes.iter().all(has_oldest), "{fixture:?}");
-        nodes.extend(start_cluster(&fixture, [PORTS[0]], &options));
-        assert_eq!(routed(&nodes, "SET b 1"), "OK", "{fixture:?}");
-        assert!(has_oldest(&nodes[2]), "{fixture:?}");
+    // Each shard owns one of these keys.
+    let takes_writes =
+        |node: &Server| ["SET a 1", "SET b 1", "SET c 1"].iter().any(|line| node.poll(line).is_ok());
+    for (name, persistence) in [("cluster", &[][..]), ("logged-cluster", LOGGED)] {
+        let options =
+            [persistence, &["--cluster-max-version", "8", "--cluster-require-full-coverage", "no"]].concat();
+        for (fixture, _) in fixtures(name) {
+            let others = start_cluster(&fixture, [PORTS[1], PORTS[2]], &options);
+            eventually("two members serve", || others.iter().all(takes_writes));
+            assert!(others.iter().all(has_oldest), "{fixture:?}");
+            let [missing] = start_cluster(&fixture, [PORTS[0]], &options);
+            eventually("the third serves", || takes_writes(&missing));
+            assert!(has_oldest(&missing), "{fixture:?}");
+        }
     }
 }
 
