@@ -14,6 +14,22 @@ pub(crate) fn has_latest_version(node: &Server) -> bool {
 }
 
 #[test]
+fn the_version_rises_when_the_last_member_agrees_and_never_falls() {
+    simulate!();
+    let oldest = ClusterVersion::OLDEST.to_string();
+    let mut nodes = join(blank::<4>(&["--cluster-max-version", &oldest]));
+    nodes[..3].iter().for_each(|node| node.ok("CONFIG SET cluster-max-version 0"));
+    nodes[3].restart();
+    eventually("the last node is back", || nodes[3].cluster_info("cluster_state") == "ok");
+    assert!(nodes.iter().all(|node| node.cluster_info("cluster_version") == oldest));
+
+    nodes[3].ok("CONFIG SET cluster-max-version 0");
+    eventually("the latest version is in use", || nodes.iter().all(has_latest_version));
+    nodes[3].restart();
+    assert!(has_latest_version(&nodes[3]));
+}
+
+#[test]
 fn a_limit_below_the_oldest_version_means_that_version() {
     simulate!();
     for node in join(blank::<2>(&["--cluster-max-version", "1"])) {

@@ -1,4 +1,4 @@
-//! A node that meets a release below the oldest cluster version. A mock answers the probes, and so these run in real time.
+//! A node that meets a release below the oldest cluster version.
 
 use std::convert::Infallible;
 use std::fs;
@@ -66,6 +66,7 @@ fn assert_names_the_release(text: &str) {
 
 #[test]
 fn a_node_changes_no_file_beside_an_older_member() {
+    // Real time: the mock runs its own threads in the test.
     let _lock = lock_ports();
     for (release, max_version) in [("c55d0b4", None), ("b08a6498", Some(7))] {
         let (node, group) = old_node(release);
@@ -82,6 +83,7 @@ fn a_node_changes_no_file_beside_an_older_member() {
 
 #[test]
 fn a_waiting_node_exits_when_an_older_member_starts() {
+    // Real time: the mock runs its own threads in the test.
     let _lock = lock_ports();
     let (mut node, group) = old_node("b08a6498");
     node.restart();
@@ -94,6 +96,7 @@ fn a_waiting_node_exits_when_an_older_member_starts() {
 
 #[test]
 fn a_node_does_not_join_an_older_cluster() {
+    // Real time: the mock runs its own threads in the test.
     let _lock = lock_ports();
     let _peer = start_peer(&[7; 16], Some(7));
     let node = Server::start(SERVER, &[]);

@@ -48,7 +48,7 @@ settings! {
         /// Whether this replica is promoted only by CLUSTER FAILOVER.
         pub no_failover: bool =
             works("cluster-replica-no-failover", Kind::Bool, "no").alias("cluster-slave-no-failover").of_one_member();
-        /// Keeps the cluster version from rising above this, so that an upgrade can be rolled back. 0: no limit.
+        /// Keeps the cluster version from rising above this, so that an upgrade can be rolled back. 0: no limit. 1 to 7 mean 8.
         pub max_version: u32 = works("cluster-max-version", Kind::Integer(0, 65535), "0").of_one_member();
         /// Vote in the metadata group without owning or replicating slots.
         pub witness: bool = works("witness", Kind::Bool, "no").of_one_member();
@@ -101,10 +101,6 @@ impl Settings {
         let cluster = &self.cluster;
         if cluster.is_single && !cluster.enabled {
             return option!("cluster-layout").conflict("'single' requires cluster-enabled yes");
-        }
-        if cluster.is_single && (1..4).contains(&cluster.max_version) {
-            return option!("cluster-layout")
-                .conflict("'single' requires a cluster-max-version of at least 4");
         }
         if let Err(reason) = self.acl.databases.check_databases(self.databases) {
             return option!("user-database").conflict(reason);

@@ -115,9 +115,6 @@ impl Settings {
                 "requires proxy-port or tls-proxy-port, or a Memcached port"
             }
             () if self.cluster.witness => "a witness votes and a proxy-only node does not; choose one",
-            () if (1..5).contains(&self.cluster.max_version) => {
-                "requires a cluster-max-version of at least 5"
-            }
             () => return Ok(()),
         };
         option!("proxy-only").conflict(reason)
