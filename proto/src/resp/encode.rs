@@ -334,8 +334,10 @@ impl<'a> ReplyWriter<'a> {
             return;
         }
         self.out.push(b'-');
-        self.error = Some((ErrorKind::of(text), self.out.len()..self.out.len() + len));
+        let start = self.out.len();
         self.out.extend(text[..len].iter().map(|b| if is_break(b) { b' ' } else { *b }));
+        // The client reads the code in the line that is sent.
+        self.error = Some((ErrorKind::of(&self.out[start..]), start..start + len));
         self.out.extend_from_slice(b"\r\n");
     }
 
@@ -597,6 +599,9 @@ mod tests {
         assert_eq!(reply.outcome(element), Outcome::Failed(ErrorKind::Redirect));
         assert_eq!(reply.outcome(reply.mark()), Outcome::Done);
         assert_eq!(reply.last_error(), b"MOVED 1 host:1");
+        reply.rewind(element);
+        reply.error("TRYAGAIN\nlater");
+        assert_eq!(reply.outcome(element), Outcome::Failed(ErrorKind::Redirect));
         reply.rewind(element);
         reply.integer(-1);
         assert_eq!((reply.outcome(element), reply.last_error()), (Outcome::Done, &b""[..]));

@@ -158,7 +158,7 @@ impl Account<'_> {
     #[inline(always)]
     fn count_call(&mut self, spec: &CommandSpec, reply: &ReplyWriter<'_>, begin: Mark) {
         let outcome = reply.outcome(begin);
-        if outcome != Outcome::Done && !self.count_failure(spec, outcome, reply.last_error()) {
+        if outcome != Outcome::Done && !self.count_failure(spec, outcome, reply.since(begin)) {
             return;
         }
         self.env.thread.counters.command(spec).calls.add(1);
