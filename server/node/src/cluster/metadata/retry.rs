@@ -22,6 +22,7 @@ pub(crate) struct Retry<'a> {
     /// How many nodes may be retrying, if the topology lists fewer.
     pub(super) presumed_nodes: usize,
     seen: Conditions,
+    is_proxy_only: bool,
 }
 
 /// What an attempt may depend on. A rejected proposal changes none of it.
@@ -34,8 +35,8 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn of(view: &View) -> Self {
-        let is_one_of_many = view.is_large() || view.is_proxy_node();
+    fn of(view: &View, is_proxy_only: bool) -> Self {
+        let is_one_of_many = view.is_large() || is_proxy_only;
         let changed = (!is_one_of_many).then(|| view.topology.changed());
         Self { group: view.topology.group(), leader: view.leader, changed }
     }
@@ -50,30 +51,29 @@ impl<'a> Retry<'a> {
     pub(crate) fn after(first: Duration, views: &'a Views) -> Self {
         let view = views.get();
         let seed = u128::from_le_bytes(view.process.0) as u64 ^ clock::lease();
-        let presumed_nodes = if views.options.lock().is_proxy_only { PRESUMED_PROXY_NODES } else { 0 };
+        let is_proxy_only = views.options.lock().is_proxy_only;
+        let presumed_nodes = if is_proxy_only { PRESUMED_PROXY_NODES } else { 0 };
         Self {
             views,
             backoff: Backoff::new(first.as_millis() as u64, seed),
             presumed_nodes,
-            seen: Conditions::of(&view),
+            seen: Conditions::of(&view, is_proxy_only),
+            is_proxy_only,
         }
     }
 
     /// Returns at once if the cluster has changed since the last wait.
     pub(crate) async fn wait(&mut self) {
         let delay = self.next_delay();
-        let has_changed = |view: &View| (Conditions::of(view) != self.seen).then_some(());
+        let has_changed = |view: &View| (Conditions::of(view, self.is_proxy_only) != self.seen).then_some(());
         let _ = timeout(delay, self.views.until(has_changed)).await;
-        self.seen = Conditions::of(&self.views.get());
+        self.seen = Conditions::of(&self.views.get(), self.is_proxy_only);
     }
 
     pub(super) fn next_delay(&mut self) -> Duration {
         let view = self.views.get();
-        let nodes = if view.is_proxy_node() {
-            view.topology.proxy_nodes().len()
-        } else {
-            view.topology.nodes().len()
-        };
+        let nodes =
+            if self.is_proxy_only { view.topology.proxy_nodes().len() } else { view.topology.nodes().len() };
         Duration::from_millis(self.backoff.next_ms(nodes.max(self.presumed_nodes)))
     }
 
