@@ -99,8 +99,8 @@ impl Bench {
         let words: OwnedArgs = words.iter().collect();
         let (keys, args) = (words.as_args().take(keys), words.as_args().skip(keys));
         let mut out = Vec::new();
-        let taken = std::cell::Cell::new(0);
-        let memory = |bytes| taken.replace(taken.get() + bytes) + bytes < 64 << 20;
+        // A reply grows by a quarter, so this cuts it at about 60 MiB.
+        let memory = |bytes| bytes < 12 << 20;
         let mut reply = ReplyWriter::new(&mut out, self.protocol).metered(&memory, Purpose::AtomicReply);
         let mut host = Words::default();
         let mut outcome = vm.run(Invocation { script, keys, args }, &mut host, &mut reply);
