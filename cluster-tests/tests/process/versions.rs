@@ -41,12 +41,13 @@ fn a_limit_below_the_oldest_version_means_that_version() {
 
 /// Every later release must open these files.
 #[test]
-fn metadata_files_of_formats_4_to_6_open_whole() {
+fn metadata_files_open_whole() {
     simulate!();
     for file in [
         &include_bytes!("../../../server/node/fixtures/metadata-v4.redb")[..],
         include_bytes!("../../../server/node/fixtures/metadata-v5.redb"),
         include_bytes!("../../../server/node/fixtures/metadata-v6.redb"),
+        include_bytes!("../../../server/node/fixtures/metadata-v9.redb"),
     ] {
         let mut node = Server::stopped(Kind::Node, SERVER, &["--cluster-restart-empty", "yes"]);
         std::fs::write(node.dir().join("metadata.redb"), file).unwrap();
