@@ -94,7 +94,7 @@ impl Source {
                     }
                     return;
                 }
-                _ => {}
+                TokenTree::Group(_) | TokenTree::Ident(_) | TokenTree::Punct(_) | TokenTree::Literal(_) => {}
             }
         }
     }

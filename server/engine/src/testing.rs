@@ -300,6 +300,18 @@ fn first_slot(spec: &CommandSpec, args: Args<'_>) -> Slot {
     Slot::of_key(&args[first.unwrap_or(1)])
 }
 
+/// The records that build a copy of a slot.
+pub(crate) fn slot_records(engine: &Engine, slot: Slot) -> Vec<u8> {
+    let mut walk = engine.walk([slot]);
+    let mut records = Vec::new();
+    while !walk.is_whole() {
+        let Ok(_) =
+            engine.walk_on(&mut walk, &mut records, || (), |_, (), _| Ok::<(), std::convert::Infallible>(()));
+    }
+    walk.end_piece(&mut records);
+    records
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -437,16 +449,4 @@ mod tests {
             prop_assert_eq!(bench.run_words(&["DBSIZE"]), format!(":{}", model.len()));
         }
     }
-}
-
-/// The records that build a copy of a slot.
-pub(crate) fn slot_records(engine: &Engine, slot: Slot) -> Vec<u8> {
-    let mut walk = engine.walk([slot]);
-    let mut records = Vec::new();
-    while !walk.is_whole() {
-        let Ok(_) =
-            engine.walk_on(&mut walk, &mut records, || (), |_, (), _| Ok::<(), std::convert::Infallible>(()));
-    }
-    walk.end_piece(&mut records);
-    records
 }

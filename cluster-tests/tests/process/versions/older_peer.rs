@@ -24,9 +24,10 @@ const PEER_PORT: u16 = PORTS[1];
 /// A stopped node with files of that release, and the group that they name.
 fn old_node(release: &str) -> (Server, Vec<u8>) {
     let fixture = Path::new(RELEASES).join(release).join("cluster").join(PORTS[0].to_string());
-    let scratch = tempfile::tempdir().unwrap();
+    let scratch = tempfile::tempdir().expect("a temporary directory");
     copy_directory(&fixture, scratch.path());
-    let group = RaftLog::open(scratch.path()).unwrap().load().unwrap().unwrap().machine.group();
+    let stored = RaftLog::open(scratch.path()).and_then(|log| log.load());
+    let group = stored.expect("the fixture opens").expect("it is not blank").machine.group();
     let mut node = Server::stopped(Kind::Node, SERVER, &[]);
     node.port = PORTS[0];
     copy_directory(&fixture, node.dir());
@@ -48,9 +49,10 @@ fn start_peer(group: &[u8], max_version: Option<u32>) -> Runtime {
             Ok(Grpc::new(ProstCodec::<ProbeResponse, ProbeRequest>::default()).unary(probe, request).await)
         }
     });
-    let runtime = Runtime::new().unwrap();
-    let listener =
-        runtime.block_on(tokio::net::TcpListener::bind(("127.0.0.1", PEER_PORT + 10_000))).unwrap();
+    let runtime = Runtime::new().expect("a runtime");
+    let listener = runtime
+        .block_on(tokio::net::TcpListener::bind(("127.0.0.1", PEER_PORT + 10_000)))
+        .expect("the port is locked");
     runtime
         .spawn(tonic::transport::Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
     runtime

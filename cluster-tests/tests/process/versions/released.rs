@@ -141,9 +141,8 @@ fn a_cluster_starts_without_one_member_and_takes_it_back() {
     let _lock = lock_ports();
     let has_oldest =
         |node: &Server| node.cluster_info("cluster_version") == ClusterVersion::OLDEST.to_string();
-    // Each shard owns one of these keys.
     let takes_writes =
-        |node: &Server| ["SET a 1", "SET b 1", "SET c 1"].iter().any(|line| node.poll(line).is_ok());
+        |node: &Server| (0..100).any(|number| node.poll(&format!("SET key{number} 1")).is_ok());
     for (name, persistence) in [("cluster", &[][..]), ("logged-cluster", LOGGED)] {
         let options =
             [persistence, &["--cluster-max-version", "8", "--cluster-require-full-coverage", "no"]].concat();
