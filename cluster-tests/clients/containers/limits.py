@@ -170,9 +170,15 @@ def tmpfs_save():
 def tmpfs_log():
     """An append log in memory refuses writes as a full disk would."""
     node = Node.limited(128, f"server {CACHE} --appendonly yes --auto-aof-rewrite-percentage 0", TMPFS)
-    writers = Container.start(IMAGE, "redis-benchmark -n 999999 -P 16 -d 1000 -t set", network=f"container:{node.name}")
-    wait("writes are refused", lambda: "aof_last_write_status:err" in node.cli("info persistence"), every=0.2)
-    assert node.cli("set a b").startswith("MISCONF") and "container's memory" in node.log()
+    # The benchmark ends at its first error, after which freed buffers can make space for a few more writes.
+    script = "while :; do redis-benchmark -n 999999 -P 16 -d 1000 -t set; done"
+    writers = Container.start(IMAGE, f"sh -c '{script}'", network=f"container:{node.name}")
+
+    def is_refusing():
+        return "aof_last_write_status:err" in node.cli("info persistence") and node.cli("set a b").startswith("MISCONF")
+
+    wait("writes are refused", is_refusing, every=0.2)
+    assert "container's memory" in node.log()
     assert node.cli("strlen key:__rand_int__") == "1000"
     docker("rm", "--force", "--volumes", writers.name)
     for value in "no", "yes":
