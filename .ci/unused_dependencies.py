@@ -11,8 +11,8 @@ from pathlib import Path
 
 # Only generated code names these.
 GENERATED = {("nuthatch-proto", "tonic"), ("nuthatch-proto", "tonic-prost")}
-# These only select features.
-FEATURES_ONLY = {("nuthatch-node", "regex-automata"), ("nuthatch-node", "serde")}
+# These only make `cargo run` share the build of the tests.
+SHARED_BUILD = {("nuthatch-node", name) for name in ("regex-automata", "serde", "unicode-ident")}
 # Packages whose library has another name.
 LIBRARIES = {"rustls-webpki": "webpki"}
 
@@ -35,7 +35,7 @@ def unused() -> Iterator[str]:
         for dependency in package["dependencies"]:
             name = dependency["rename"] or dependency["name"]
             declared.add(name)
-            is_exempt = (package["name"], name) in GENERATED | FEATURES_ONLY
+            is_exempt = (package["name"], name) in GENERATED | SHARED_BUILD
             if LIBRARIES.get(name, name.replace("-", "_")) not in named and not is_exempt:
                 yield f"{package['name']} does not use {name}"
     workspace = tomllib.loads(Path(metadata["workspace_root"], "Cargo.toml").read_text())["workspace"]
