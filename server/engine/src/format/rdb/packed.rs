@@ -1,8 +1,8 @@
 //! The packed forms that Redis keeps small collections in: listpack, ziplist, zipmap and intset.
 //!
 //! Each is one blob, copied out of a server's memory as it was. Every offset in it may be wrong, so each element is read
-//! from the front on by its own header alone; the lengths for reading backwards are passed over, and the total and the
-//! count at the front are not believed.
+//! from the front on by its own header alone; the lengths for reading backwards are passed over, and the total at the
+//! front is not believed.
 //!
 //! Source: Redis' `listpack.c`, `ziplist.c`, `zipmap.c` and `intset.c`, which describe their forms.
 
@@ -20,10 +20,14 @@ pub(super) type Visit<'v> = &'v mut dyn FnMut(Item<'_>) -> Read<()>;
 /// The elements of a listpack, in order.
 pub(super) fn listpack(blob: &[u8], visit: Visit<'_>) -> Read<()> {
     let mut reader = listpack_items(blob)?;
+    let mut count = 0;
     while let Some(item) = listpack_item(&mut reader)? {
         visit(item)?;
+        count += 1;
     }
-    Ok(())
+    // The highest count means "unknown".
+    let announced = u16::from_le_bytes([blob[4], blob[5]]);
+    if announced == u16::MAX || usize::from(announced) == count { Ok(()) } else { Err(Malformed) }
 }
 
 /// A listpack behind its header.
@@ -57,7 +61,10 @@ pub(super) fn listpack_item<'a>(reader: &mut Reader<'a>) -> Read<Option<Item<'a>
         0xF4 => Item::Integer(i64::from_le_bytes(reader.array()?)),
         0xF5..=0xFF => return Err(Malformed),
     };
-    reader.take(back_length(before - reader.left()))?;
+    let element = before - reader.left();
+    // Where the number just fills its bytes, most releases of Redis and Valkey put a zero byte before it, and some do not.
+    let lacks_padding = reader.byte()? != 0 && matches!(element, 16_383 | 2_097_151 | 268_435_455);
+    reader.take(back_length(element) - 1 - usize::from(lacks_padding))?;
     Ok(Some(item))
 }
 
@@ -207,6 +214,26 @@ mod tests {
 
     type Form = fn(&[u8], Visit<'_>) -> Read<()>;
 
+    #[test]
+    fn both_forms_of_a_back_length_are_read_also_in_one_listpack() {
+        for element in [16_383, 2_097_151] {
+            let value = "a".repeat(element - 5);
+            let mut long = Listpack::new();
+            long.extend([&value, &value, "hello"].map(|text| Item::Bytes(text.as_bytes())));
+            let mut blob = long.finish();
+            assert_eq!(blob.remove(LISTPACK_HEADER + element), 0);
+            let mut items = Vec::new();
+            let read = listpack(&blob, &mut |item| {
+                items.push(item.to_vec());
+                Ok(())
+            });
+            assert_eq!(read, Ok(()));
+            assert!(items == [value.as_bytes(), value.as_bytes(), b"hello"]);
+            blob[4] = 4;
+            assert_eq!(listpack(&blob, &mut |_| Ok(())), Err(Malformed));
+        }
+    }
+
     #[track_caller]
     fn check(form: Form, blob: &[u8], expected: &[&str]) {
         let mut texts = Vec::new();
@@ -247,7 +274,7 @@ mod tests {
 
     #[test]
     fn listpacks_are_read() {
-        let mut blob = vec![0; 6];
+        let mut blob = vec![0, 0, 0, 0, 7, 0];
         blob.extend_from_slice(b"\x05\x01\x82hi\x03\xdf\xff\x02\xe0\x01a\x03\xf0\x01\0\0\0b\x06");
         blob.extend_from_slice(b"\xf1\xe8\x03\x03\xf2\x60\x79\xfe\x04\xff");
         check(listpack, &blob, &["5", "hi", "-1", "a", "b", "1000", "-100000"]);
