@@ -22,5 +22,6 @@ def check_clients(hosts, proxy_port, sentinel_port, environment, flags=(), prefi
             assert primary[0] in hosts, primary
             expect(*primary, f"-n 1 MSET a {host} b {host}", ["OK"])
             expect(host, proxy_port, "-n 1 MGET a b", [host, host])
-        expect(host, proxy_port, f"MSET a {host} b 2 c 3", ["OK"])
+        for pair in f"a {host}", "b 2", "c 3":
+            expect(host, proxy_port, f"SET {pair}", ["OK"])
         expect(first, proxy_port, "MGET a b c", [host, "2", "3"])

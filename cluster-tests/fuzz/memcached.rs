@@ -1,7 +1,7 @@
 //! Runs the Memcached codec against the engine, for the targets of both protocols.
 
 use nuthatch_engine::{Context, Engine, EngineOptions, NoEffects, Rng, Stats};
-use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
+use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
 use nuthatch_proto::command_table::{Handler, lookup};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, Decoded, Decoder, Limits, Protocol, ReplyWriter};
@@ -14,8 +14,8 @@ struct NoStats;
 impl Host for NoStats {
     fn count(&self, _: Counter) {}
 
-    fn recognize(&self, user: &[u8], _: &[u8]) -> Recognized {
-        if user == b"cache" { Recognized::Password } else { Recognized::OtherUsers }
+    fn has_logins(&self) -> bool {
+        true
     }
 
     fn stats(&self, _: StatsGroup) -> Vec<(&'static str, String)> {

@@ -8,9 +8,12 @@ use bitflags::bitflags;
 use crate::commands::DataCommand;
 
 /// No UTF-8 text begins with the first byte. The last is the version of the header.
-const MAGIC: [u8; 3] = [0xfd, b'M', 1];
+pub const MAGIC: [u8; 3] = [0xfd, b'M', 1];
 
 const OPERATION_VERSION: u8 = 1;
+
+/// The option with which FLUSHDB deletes only the items.
+pub const FLUSH_ITEMS: &str = "MC.ITEMS";
 
 /// A larger expiry time is a Unix time.
 pub const RELATIVE_EXPIRY_MAX: i64 = 30 * 24 * 60 * 60;
@@ -250,6 +253,8 @@ pub struct Report {
     pub number: u64,
     /// Whether the operation has created it for a miss.
     pub is_created: bool,
+    /// No client had read the item before.
+    pub is_unread: bool,
     /// Whether the client has won the lease.
     pub has_won: bool,
 }
@@ -266,7 +271,8 @@ impl Report {
         for (place, number) in bytes[Header::LEN..].chunks_exact_mut(8).zip(numbers) {
             place.copy_from_slice(&number.to_le_bytes());
         }
-        bytes[Self::LEN - 2..].copy_from_slice(&[self.is_created.into(), self.has_won.into()]);
+        let history = if self.is_created { 1 } else { 2 * u8::from(self.is_unread) };
+        bytes[Self::LEN - 2..].copy_from_slice(&[history, self.has_won.into()]);
         bytes
     }
 
@@ -280,6 +286,7 @@ impl Report {
             old_ttl: i64::from_le_bytes(take(rest)?),
             ttl: i64::from_le_bytes(take(rest)?),
             number: u64::from_le_bytes(take(rest)?),
+            is_unread: rest.first() == Some(&2),
             is_created: take(rest)? == [1],
             has_won: take(rest)? == [1],
         })
@@ -305,8 +312,16 @@ mod tests {
         assert_eq!(Operation::decode(b"\x01\x02\x01\x02\xfe\xff\xff\xff\xff\xff\xff\xff"), Some(add));
         assert_eq!(Operation::decode(b"\x02\x00\x00\x00"), None);
 
-        let report =
-            Report { header, size: 1, old_ttl: 2, ttl: 3, number: 4, is_created: false, has_won: true };
+        let report = Report {
+            is_unread: false,
+            header,
+            size: 1,
+            old_ttl: 2,
+            ttl: 3,
+            number: 4,
+            is_created: false,
+            has_won: true,
+        };
         let numbers = [1_u64, 2, 3, 4].map(u64::to_le_bytes).concat();
         let reply = [&stored[..Header::LEN], &numbers, &[0, 1]].concat();
         assert_eq!(report.encode()[..], reply);

@@ -253,3 +253,40 @@ int luaopen_io (lua_State *L) { return omitted(L); }
 int luaopen_debug (lua_State *L) { return omitted(L); }
 int luaopen_package (lua_State *L) { return omitted(L); }
 void luaL_openlibs (lua_State *L) { omitted(L); }
+
+/* More functions than this count as having state. */
+#define STATE_SEARCH_MAX 1000
+
+static int assigns_upvalue (const Proto *proto) {
+  int i;
+  for (i = 0; i < proto->sizecode; i++)
+    if (GET_OPCODE(proto->code[i]) == OP_SETUPVAL) return 1;
+  for (i = 0; i < proto->sizep; i++)
+    if (assigns_upvalue(proto->p[i])) return 1;
+  return 0;
+}
+
+/* Returns whether the function on top of the stack may keep anything between two calls: whether it, or a function that
+   it refers to, assigns to a variable of an enclosing function or refers to a table. Globals are read-only. */
+int nuthatch_has_state (lua_State *L) {
+  const Closure *found[STATE_SEARCH_MAX];
+  int count = 1, next, i, j, has_state = 0;
+  found[0] = clvalue(L->top - 1);
+  for (next = 0; next < count && !has_state; next++) {
+    const Closure *function = found[next];
+    if (function->c.isC) continue;
+    has_state = assigns_upvalue(function->l.p);
+    for (i = 0; i < function->l.nupvalues && !has_state; i++) {
+      const TValue *value = function->l.upvals[i]->v;
+      if (!ttisfunction(value)) {
+        has_state = iscollectable(value) && !ttisstring(value);
+        continue;
+      }
+      for (j = 0; j < count && found[j] != clvalue(value); j++) {}
+      if (j == STATE_SEARCH_MAX) has_state = 1;
+      else if (j == count) found[count++] = clvalue(value);
+    }
+  }
+  lua_pushboolean(L, has_state);
+  return 1;
+}

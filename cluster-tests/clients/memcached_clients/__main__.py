@@ -115,7 +115,9 @@ def main():
     *_, protocols, login_protocols = CLIENTS[client]
     runs = [(protocol, "no") for protocol in protocols]
     # memcached has no optional login, so its required one is the reference for both.
-    runs += [(protocol, login) for login in ("required", "optional") for protocol in login_protocols]
+    runs += [(protocol, "required") for protocol in login_protocols]
+    # Where no login is needed, a text login is a write.
+    runs += [(protocol, "optional") for protocol in login_protocols if protocol != "text"]
     failures = sum(compare(binary, client, protocol, login) for protocol, login in runs)
     sys.exit(failures > 0)
 

@@ -365,6 +365,11 @@ impl Scenario {
         self.waits()
     }
 
+    const fn keeping_ttls(mut self) -> Self {
+        self.options = &[("clock-forward-jump", "correction")];
+        self
+    }
+
     /// Whether its faults may take the writes since the last periodic fsync.
     pub fn loses_unsynced(&self) -> bool {
         self.options == EVERY_SECOND
@@ -562,7 +567,8 @@ pub const ALL: [Scenario; 59] = [
         "slots move, and an operator cancels it, says FLUSHALL, or has a node forgotten",
     )
     .goes_on(),
-    row(35, "clock", Act::Clock, 2000, "wall clocks that jump by an hour: keys expire in their time"),
+    row(35, "clock", Act::Clock, 2000, "wall clocks that jump by an hour: keys expire in their time")
+        .keeping_ttls(),
     row(
         36,
         "drift",

@@ -117,6 +117,8 @@ impl Target {
                 more("io-threads", "4");
                 // The nodes share a cgroup, so each would count the others' memory against its limit.
                 more("memory-limit", "0");
+                // A scenario that needs snapshots asks for them.
+                more("save", "");
                 if mode == Mode::InSync {
                     more("cluster-durability", "insync");
                 }

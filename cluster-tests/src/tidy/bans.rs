@@ -58,7 +58,7 @@ const MESSAGES: [Ban; 2] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 20] = [
+const UNSAFE_FILES: [&str; 21] = [
     // One system call between fork and exec.
     "cluster-tests/harness/src/launch.rs",
     // Calls into the scheduler's preloaded library.
@@ -81,6 +81,8 @@ const UNSAFE_FILES: [&str; 20] = [
     // Lua's C API, for calls and for their values.
     "server/lua/src/machine.rs",
     "server/lua/src/stack.rs",
+    // An interpreter that moves between threads.
+    "server/lua/src/vm/shared.rs",
     // The allocator's interface is unsafe.
     "server/node/src/sys/allocator.rs",
     "server/node/src/sys/slabs.rs",

@@ -22,7 +22,7 @@ const DISPATCH_LAYERS: &[&str] = &[
     "command", "env", "wait", "eviction", "receipt", "reply", "track",
     "account", "reject", "resolve", "authorize", "forward", "admit", "route",
     "expiry", "memory", "migrate", "deferred",
-    "batch", "keys", "search", "execute", "nested", "block", "request", "script", "transaction",
+    "batch", "keys", "flush_items", "search", "execute", "nested", "block", "request", "script", "transaction",
     "resume", "pipeline", "large", "applied", "tests",
 ];
 

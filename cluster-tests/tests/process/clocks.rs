@@ -9,6 +9,7 @@ use crate::{SERVER, join};
 
 const TWO_HOURS: i64 = 7200;
 const HOUR_MS: i64 = 3_600_000;
+const KEEP_TTLS: [&str; 2] = ["--clock-forward-jump", "correction"];
 
 /// Stores each kind of time: two expiry times an hour ahead, and a delivery an hour ago.
 fn store_times(server: &Server, tag: &str) {
@@ -55,7 +56,7 @@ fn a_correction_keeps_ttls_and_moves_absolute_times() {
     simulate!();
     for error in [-TWO_HOURS, TWO_HOURS] {
         let mut machine = Machine::new(error);
-        let server = machine.start(Kind::Standalone, SERVER, &[]);
+        let server = machine.start(Kind::Standalone, SERVER, &KEEP_TTLS);
         store_times(&server, "");
         correct(&mut machine, &server);
         assert!(has_times(&server, ""));
@@ -81,10 +82,10 @@ fn a_correction_keeps_ttls_and_moves_absolute_times() {
 }
 
 #[test]
-fn a_forward_jump_can_count_as_a_pause_of_the_machine() {
+fn a_forward_jump_counts_as_a_pause_of_the_machine() {
     simulate!();
     let mut machine = Machine::new(-TWO_HOURS);
-    let primary = machine.start(Kind::Standalone, SERVER, &["--clock-forward-jump", "elapsed"]);
+    let primary = machine.start(Kind::Standalone, SERVER, &[]);
     let replica = Server::standalone(SERVER, &[]);
     replica.follow(&primary);
     let expiry = machine.now_ms() + 3 * HOUR_MS;
@@ -109,7 +110,7 @@ fn a_correction_reaches_the_disk_and_survives_a_crash_of_the_machine() {
         [(["--appendonly", "yes"], "appendonlydir/nuthatch-1.clock"), (["--save", "3600 1"], "dump.rdb")]
     {
         let mut machine = Machine::new(-TWO_HOURS);
-        let mut server = machine.start(Kind::Standalone, SERVER, &options);
+        let mut server = machine.start(Kind::Standalone, SERVER, &[options, KEEP_TTLS].concat());
         store_times(&server, "");
         server.ok("SAVE");
         let path = server.dir().join(file);
@@ -146,7 +147,7 @@ fn a_chain_of_replicas_follows_the_primarys_clock_without_a_resync() {
     simulate!();
     let mut machines = [-TWO_HOURS, TWO_HOURS, 0].map(Machine::new);
     let [primary, middle, last] =
-        machines.each_ref().map(|machine| machine.start(Kind::Standalone, SERVER, &[]));
+        machines.each_ref().map(|machine| machine.start(Kind::Standalone, SERVER, &KEEP_TTLS));
     store_times(&primary, "old");
     middle.follow(&primary);
     last.follow(&middle);
@@ -175,7 +176,11 @@ fn a_chain_of_replicas_follows_the_primarys_clock_without_a_resync() {
 fn a_replica_that_missed_a_correction_does_not_return_to_its_time() {
     simulate!();
     let mut machine = Machine::new(-TWO_HOURS);
-    let primary = machine.start(Kind::Standalone, SERVER, &["--repl-ping-replica-period", "3600"]);
+    let primary = machine.start(
+        Kind::Standalone,
+        SERVER,
+        &[["--repl-ping-replica-period", "3600"], KEEP_TTLS].concat(),
+    );
     let port = primary.port.to_string();
     let mut replica = Server::standalone(SERVER, &["--appendonly", "yes", "--replicaof", "127.0.0.1", &port]);
     eventually("the link is up", || replica.is_linked());
@@ -192,7 +197,7 @@ fn a_replica_that_missed_a_correction_does_not_return_to_its_time() {
 fn a_node_that_took_an_earlier_clock_still_frees_expired_keys() {
     simulate!();
     let (machine, primary) = (Machine::new(TWO_HOURS), Server::standalone(SERVER, &[]));
-    let server = machine.start(Kind::Standalone, SERVER, &[]);
+    let server = machine.start(Kind::Standalone, SERVER, &KEEP_TTLS);
     server.ok("SET key 1 EX 3600");
     server.follow(&primary);
     server.ok("REPLICAOF NO ONE");
@@ -205,7 +210,7 @@ fn migrations_and_failovers_keep_ttls_between_different_clocks() {
     simulate!();
     let machines = [-TWO_HOURS, TWO_HOURS, 0].map(Machine::new);
     let [source, target, replica] =
-        join(machines.each_ref().map(|machine| machine.start(Kind::Node, SERVER, &[])));
+        join(machines.each_ref().map(|machine| machine.start(Kind::Node, SERVER, &KEEP_TTLS)));
     replica.replicate(&target);
     store_times(&source, "{a}");
     // Large values move, and are compared, in pieces.
@@ -228,7 +233,8 @@ fn migrations_and_failovers_keep_ttls_between_different_clocks() {
 fn a_peer_that_replicates_gets_the_corrected_times() {
     for peer in [Peer::Redis8, Peer::Valkey] {
         let mut machine = Machine::new(-TWO_HOURS);
-        let (primary, replica) = (machine.start(Kind::Standalone, SERVER, &[]), Server::peer(peer, &[]));
+        let (primary, replica) =
+            (machine.start(Kind::Standalone, SERVER, &KEEP_TTLS), Server::peer(peer, &[]));
         store_times(&primary, "old");
         replica.follow(&primary);
         correct(&mut machine, &primary);

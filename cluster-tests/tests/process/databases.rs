@@ -54,8 +54,8 @@ fn imports_backups_and_restores_keep_the_databases() {
         eventually("the import runs", || node.info("import_link_status") == "up");
         source.run_all(&["SELECT 1", &format!("MOVE {key} 3")]);
         eventually("the key moves", || node.find_info("db3").is_some());
-        node.ok("CLUSTER IMPORT STOP");
     }
+    nodes.iter().for_each(|node| node.ok("CLUSTER IMPORT STOP"));
     for subcommand in ["backup", "restore"] {
         succeed(&format!("{subcommand} {} {}/backup", nodes[0].address(), source.dir().display()));
         nodes.iter().for_each(|node| {

@@ -165,7 +165,7 @@ fn a_local_cluster_starts_again_after_a_failover() {
     assert_eq!(ordered, Frame::Simple("OK".into()));
     cluster.restart(&arguments);
     assert!(cluster.first_line.starts_with("A cluster of 4 nodes is ready"), "{}", cluster.first_line);
-    assert_eq!(connect(cluster.printed_port(PLAIN)).say("MSET a 1 b 2 c 3 d 4"), "+OK");
+    assert_eq!(connect(cluster.printed_port(PLAIN)).say("DEL a b c d"), ":0");
     let roles = cluster.primaries();
     cluster.restart(&format!("--primaries 2 --replicas 2 -- {RESTART_LEASE}"));
     let shard = |roles: &[Option<i64>], node: usize| roles[node].unwrap_or(node as i64) % 2;

@@ -196,7 +196,7 @@ fn the_last_copy_waits_for_silent_members_but_not_for_crashed_ones() {
 #[test]
 fn a_copy_that_is_only_in_memory_waits_for_crashed_members() {
     simulate!();
-    let [mut primary, mut replica, mut voter] = shard(&options(&[]));
+    let [mut primary, mut replica, mut voter] = shard(&options(&["--save", ""]));
     replica.kill();
     write_alone(&primary);
     voter.kill();

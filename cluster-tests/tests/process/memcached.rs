@@ -399,3 +399,37 @@ fn memcached_user_confines_anonymous_clients() {
     client.talk(&[("flush_all", "OK"), ("get item", "END")]);
     assert_eq!(server.run("GET kept"), "1");
 }
+
+#[test]
+fn flush_all_deletes_only_items_in_every_shard() {
+    simulate!();
+    let nodes = cluster(2, 0, "");
+    nodes[0].run_all(&["RPUSH {b}:jobs a", "SET {b}:text a", "FT.CREATE index SCHEMA t TEXT"]);
+    let client = &mut connect(&nodes[0]);
+    for n in 0..2000 {
+        assert_eq!(set(client, &format!("page:{n}"), "html"), "STORED");
+    }
+    client.talk(&[("flush_all", "OK")]);
+    assert_eq!(
+        [
+            nodes[0].run("DBSIZE"),
+            nodes[1].run("DBSIZE"),
+            crate::proxy::run(&mut nodes[0].connect(), "FT._LIST")
+        ],
+        ["2", "0", "index"]
+    );
+}
+
+#[test]
+fn the_flag_h_says_whether_an_item_was_read() {
+    simulate!();
+    let server = start(Kind::Standalone, "");
+    let client = &mut connect(&server);
+    for _ in 0..2 {
+        assert_eq!(set(client, "k", "v"), "STORED");
+        client.talk(&[("mg k h u", "HD h0"), ("mg k h", "HD h0"), ("mg k h", "HD h1")]);
+    }
+    assert_eq!(set(client, "k", "v"), "STORED");
+    server.run("GET k");
+    client.talk(&[("mg k h", "HD h1")]);
+}

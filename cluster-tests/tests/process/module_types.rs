@@ -181,7 +181,7 @@ fn a_cluster_imports_a_stream_of_redis_8_with_its_meaning() {
 #[test]
 fn the_proxy_splits_documents_by_slot() {
     simulate!();
-    let [node] = join([Server::start_with_listeners(SERVER, &[])]);
+    let [node] = join([Server::start_with_listeners(SERVER, &["--proxy-split-transactions", "yes"])]);
     assert_eq!(run(&mut node.connect_proxy(), "JSON.MSET a . 1 b . 2; JSON.MGET b c a $"), "OK; [2] nil [1]");
     assert!(node.connect().say("JSON.MGET a b $").starts_with("-CROSSSLOT"));
 }

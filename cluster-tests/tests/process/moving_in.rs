@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use nuthatch_harness::{Kind, Peer, Server, eventually};
+use nuthatch_harness::{Cluster, Kind, Peer, Server, Shape, eventually};
 use nuthatch_proto::resp::Frame;
 
 use crate::SERVER;
@@ -175,8 +175,11 @@ fn an_import_halts_if_another_shard_of_the_source_has_one_of_its_slots() {
         });
         source.ok(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
         source.await_reply("SET b theirs", "OK");
-        for remedy in ["CLUSTER DELSLOTS 8192", "CONFIG SET replica-skip-unsupported yes"] {
-            let node = Server::start(SERVER, &["--cluster-require-full-coverage", "no"]);
+        for skips in ["no", "yes"] {
+            let node = Server::start(
+                SERVER,
+                &["--cluster-require-full-coverage", "no", "--replica-skip-unsupported", skips],
+            );
             node.ok("CLUSTER ADDSLOTSRANGE 0 8192");
             node.ok("SET b mine");
             let import = format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.port);
@@ -184,7 +187,7 @@ fn an_import_halts_if_another_shard_of_the_source_has_one_of_its_slots() {
             eventually("it halts", || node.find_info("import_halted").as_deref() == Some("1"));
             assert!(node.info("import_link_error").starts_with("slot 8192 is on another shard"));
             assert_eq!(node.run("GET b"), "mine");
-            node.ok(remedy);
+            node.ok("CLUSTER DELSLOTS 8192");
             node.ok(&import);
             node.await_reply("GET b", "theirs");
         }
@@ -201,5 +204,38 @@ fn every_option_of_the_peers_is_known() {
         let (unknown, known): (Vec<_>, Vec<_>) =
             names.partition(|name| reply(&node, &format!("CONFIG GET {name}")) == Frame::Array(Vec::new()));
         assert!(unknown.is_empty() && known.contains(&"maxmemory"), "{unknown:?}");
+    }
+}
+
+#[test]
+fn an_import_halts_on_a_key_that_no_shard_takes() {
+    simulate!();
+    let sources = [(); 2].map(|()| Server::standalone(SERVER, &[]));
+    let nodes = Cluster::start(SERVER, Shape::Sharded { shards: 2, replicas: 0 }, &[]);
+    let import = |node: &Server, source: &Server| {
+        node.ok(&format!("CLUSTER IMPORT FROM 127.0.0.1 {}", source.address().port()));
+        node.await_text("INFO replication", "import_link_status:up");
+    };
+    // The key `b` belongs to the first shard, and `a` to the second.
+    sources[0].ok("SET b 1");
+    import(&nodes[0], &sources[0]);
+    import(&nodes[1], &sources[1]);
+    sources[0].ok("SET a 1");
+    nodes[0].await_text("INFO replication", "has keys in slot 15495");
+    nodes[0].ok("CLUSTER IMPORT STOP");
+    nodes[1].ok("CLUSTER IMPORT STOP");
+
+    // The other shard may still begin, until the operator stops this one.
+    import(&nodes[0], &sources[0]);
+    nodes[0].refuses("CLUSTER IMPORT STOP", "has keys in slot 15495");
+    nodes[0].ok("CLUSTER IMPORT STOP");
+
+    // Shards with one source may begin and stop one after the other.
+    for node in nodes.iter() {
+        import(node, &sources[0]);
+    }
+    for node in nodes.iter() {
+        node.ok("CLUSTER IMPORT STOP");
+        assert_eq!(node.run("DBSIZE"), "1");
     }
 }

@@ -159,7 +159,7 @@ fn a_failed_fsync_is_not_acknowledged_and_is_repaired_by_a_new_base() {
 #[test]
 fn the_log_is_switched_at_runtime_and_rewrites_itself() {
     simulate!();
-    let mut server = Server::standalone(SERVER, &[]);
+    let mut server = Server::standalone(SERVER, &["--save", ""]);
     assert!(server.log().contains("Persistence: off"));
     server.ok("SET before 1");
     server.ok("CONFIG SET appendonly yes appendfsync no auto-aof-rewrite-min-size 1000");
@@ -243,10 +243,9 @@ fn a_cluster_node_keeps_a_snapshot_that_it_does_not_load() {
     standalone.run_all(&["SET a 1", "SAVE"]);
     let dump = fs::read(standalone.dir().join("dump.rdb")).unwrap();
     fs::write(node.dir().join("dump.rdb"), &dump).unwrap();
-    node.restart();
-    assert!(node.log().contains("belongs to no shard"));
-    node.save();
-    assert_eq!(fs::read(node.dir().join("dump.rdb.unused-1")).unwrap(), dump);
+    assert!(node.try_restart().is_err());
+    assert!(node.log().contains("belong to no shard"));
+    assert_eq!(fs::read(node.dir().join("dump.rdb")).unwrap(), dump);
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn doctor_suggests_it_to_an_evicting_cluster_without_persistence() {
     for (option, value, is_suggested) in
         [("--maxmemory-policy", "allkeys-lru", true), ("--preset", "cache", false)]
     {
-        let options = [option, value, "--maxmemory", "50mb", "--cluster-layout", "single"];
+        let options = [option, value, "--save", "", "--maxmemory", "50mb", "--cluster-layout", "single"];
         let node = Server::start(SERVER, &options);
         eventually("the node serves", || node.try_run("SET k v").is_ok());
         let (_, report) = nuthatch(&format!("doctor {}", node.address()));

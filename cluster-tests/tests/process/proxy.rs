@@ -94,9 +94,9 @@ fn scan(client: &mut Connection, mut between: impl FnMut()) -> BTreeSet<String> 
 #[test]
 fn commands_reach_every_shard_and_replies_keep_their_order() {
     simulate!();
-    let nodes = two_shards(&["--rename-command", "STRLEN", "size"]);
+    let nodes = two_shards(&["--rename-command", "STRLEN", "size", "--proxy-split-transactions", "yes"]);
     let client = &mut nodes[0].connect_proxy();
-    for order in ["slot", "strict"] {
+    for order in ["slot", "writes", "strict"] {
         assert_eq!(
             run(client, &format!("CONFIG SET proxy-order {order}; FLUSHALL; RANDOMKEY")),
             "OK; OK; nil"
@@ -212,8 +212,8 @@ fn a_user_keeps_its_rules_and_is_counted_once() {
     let nodes = two_shards(&["--user-max-connections", "app 1", "--cluster-secret", "a-secret-of-the-test"]);
     nodes[0].ok("ACL SETUSER app on >pw ~a ~b +@read +@write +eval");
     let client = &mut nodes[0].connect_proxy();
-    assert_eq!(run(client, "SET {a}x 1; AUTH app pw; MSET a 1 b 2"), "OK; OK; OK");
-    assert!(run(client, "MSET a 5 c 5; GET a").starts_with("NOPERM"));
+    assert_eq!(run(client, "SET {a}x 1; AUTH app pw; SET a 1; SET b 2"), "OK; OK; OK; OK");
+    assert!(run(client, "DEL a c; GET a").starts_with("NOPERM"));
     assert!(run(client, "EVAL \"return redis.call('GET', '{a}x')\" 1 a").contains("ACL failure in script"));
     assert!(run(&mut nodes[0].connect_proxy(), "AUTH app pw").contains("user-max-connections"));
     assert_eq!(run(&mut nodes[1].connect_proxy(), "AUTH app pw; MGET a b"), "OK; 1 2");

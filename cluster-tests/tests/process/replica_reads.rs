@@ -78,6 +78,7 @@ fn a_replica_serves_only_what_meets_the_bound_and_the_token() {
 fn the_proxy_port_reads_from_replicas_and_tracks_the_writes() {
     simulate!();
     let [primary, replica, entry] = sharded();
+    entry.connect_proxy().run("CONFIG SET proxy-split-transactions yes");
     let move_slot = |slot: u16, key: &str| {
         primary.start_migration(slot..=slot, &entry);
         entry.await_reply(&format!("EXISTS {{{key}}}none"), "0");

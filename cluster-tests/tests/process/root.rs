@@ -20,6 +20,7 @@ mod copies;
 mod cpu_weights;
 mod database_memory;
 mod databases;
+mod defaults;
 mod dev;
 mod disaster;
 mod drop_in;

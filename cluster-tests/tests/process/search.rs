@@ -250,7 +250,7 @@ fn the_work_on_one_document_is_bounded() {
     client.run_words(&["HSET", "doc:words", "body", &words]);
     client.run_words(&["HSET", "doc:digits", "b", &"1".repeat(3 << 20)]);
     eventually("the index is built", || info(client, "i", "indexing") == "0");
-    assert_eq!(info(client, "i", "hash_indexing_failures"), "1");
+    assert_eq!(info(client, "i", "hash_indexing_failures"), "0");
     let apply =
         |term: &str| format!("FT.AGGREGATE i * LOAD 1 b APPLY {} AS x TIMEOUT 20", [term; 1500].join("+"));
     check(
@@ -304,7 +304,7 @@ fn a_user_needs_every_key_under_every_prefix() {
             ("FT.ALTER i SCHEMA ADD x TAG", "-NOPERM"),
             ("FT.ALIASADD a i", "-NOPERM"),
             ("FT.SEARCH two @missing:(", "-NOPERM"),
-            ("FT.DROPINDEX i", "OK"),
+            ("FT.DROPINDEX i", "-NOPERM"),
         ],
     );
 }

@@ -72,18 +72,18 @@ fn systemd_hears_of_readiness_and_shutdown_from_the_process_it_started() {
 fn ignored_options_are_explained_in_a_json_log_that_survives_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
-    let options = ["--logfile", path.to_str().unwrap(), "--log-format", "json", "--unixsocketgroup", "apps"];
+    let options = ["--logfile", path.to_str().unwrap(), "--log-format", "json", "--syslog-enabled", "yes"];
     let server = Server::standalone(SERVER, &options);
     let warning = |option: &str| {
         let text = fs::read_to_string(&path).unwrap();
         let mut events = text.lines().map(|line| serde_json::from_str::<Value>(line).expect(line));
         events.find(|event| event["option"] == option).map(|event| event["message"].to_string())
     };
-    assert!(warning("unixsocketgroup").unwrap().contains("may be locked out"));
+    assert!(warning("syslog-enabled").unwrap().contains("Nothing is sent to syslog"));
     fs::rename(&path, dir.path().join("log.1")).unwrap();
     server.ok("CONFIG SET slave-ignore-maxmemory no");
     assert!(warning("replica-ignore-maxmemory").unwrap().contains("never evicts"));
-    assert_eq!(warning("unixsocketgroup"), None);
+    assert_eq!(warning("syslog-enabled"), None);
     server.ok("CONFIG SET log-format logfmt hz 50");
     assert!(
         fs::read_to_string(&path)

@@ -191,14 +191,17 @@ impl Acl {
 }
 
 impl CommandSpec {
+    /// MSET and JSON.MSET. Two that are split by slot at once can leave a lasting mix of their values.
+    pub fn sets_several_values(&self) -> bool {
+        self.routing == super::Routing::Split(super::Merge::First)
+    }
+
     /// All its ACL categories, those that its flags imply included.
     pub fn categories(&self) -> Acl {
         let mut all = self.acl;
         all.set(Acl::WRITE, all.contains(Acl::WRITE) || self.flags.contains(Flags::WRITE));
         all.set(Acl::PUBSUB, all.contains(Acl::PUBSUB) || self.flags.contains(Flags::PUBSUB));
-        // As in Redis 7.2, `-@blocking` leaves a user WAIT and WAITAOF.
-        let waits_for_keys = self.flags.contains(Flags::BLOCKING) && !all.contains(Acl::CONNECTION);
-        all.set(Acl::BLOCKING, all.contains(Acl::BLOCKING) || waits_for_keys);
+        all.set(Acl::BLOCKING, all.contains(Acl::BLOCKING) || self.flags.contains(Flags::BLOCKING));
         // A script reads what it likes: its category says so, not @read.
         if self.flags.contains(Flags::READONLY) && !all.contains(Acl::SCRIPTING) {
             all |= Acl::READ;

@@ -18,7 +18,7 @@ impl FromIterator<Slot> for SlotSet {
     fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> Self {
         let mut set = Self::default();
         for slot in slots {
-            set.0[slot.index() / 8] |= 1 << (slot.index() % 8);
+            set.insert(slot);
         }
         set
     }
@@ -49,6 +49,12 @@ impl SlotSet {
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.0[slot.index() / 8] >> (slot.index() % 8) & 1 == 1
+    }
+
+    /// Adds the slot.
+    #[inline]
+    pub fn insert(&mut self, slot: Slot) {
+        self.0[slot.index() / 8] |= 1 << (slot.index() % 8);
     }
 
     /// Removes the slot, if it is there.

@@ -24,7 +24,7 @@ pub use basic::basic_credentials;
 pub use commands::{commands_in, full_name};
 pub use denial::Denial;
 pub use error::{Error, RuleError};
-pub use password::PasswordHash;
+pub use password::{PasswordHash, digest};
 pub use rename::{DuplicateName, Renames, Resolved};
 pub use selector::Selector;
 pub use user::{User, Users, user_name};

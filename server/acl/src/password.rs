@@ -45,3 +45,17 @@ impl fmt::Display for PasswordHash {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
+
+/// A digest of a definition in a file. A cluster stores it, so it must never change.
+pub fn digest(text: &str) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = PasswordHash::of(text.as_bytes()).0;
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_digest_is_the_start_of_the_sha256() {
+        assert_eq!(super::digest("abc"), 0xba78_16bf_8f01_cfea);
+    }
+}

@@ -36,20 +36,29 @@ impl Resolved {
 
 /// The names whose meaning differs from the command table.
 #[derive(Debug, Clone, Default)]
-pub struct Renames(Vec<(String, Option<&'static str>)>);
+pub struct Renames {
+    names: Vec<(String, Option<&'static str>)>,
+    lines: Vec<(String, String)>,
+}
 
 impl Renames {
     /// Renames a command, or disables it if `new` is empty. Returns whether there is such a command.
     pub fn rename(&mut self, old: &str, new: &str) -> Result<bool, DuplicateName> {
         let Some(original) = self.original(old) else { return Ok(false) };
-        self.0.push((old.to_owned(), None));
+        self.names.push((old.to_owned(), None));
         if self.original(new).is_some() {
             return Err(DuplicateName);
         }
         if !new.is_empty() {
-            self.0.push((new.to_owned(), Some(original)));
+            self.names.push((new.to_owned(), Some(original)));
         }
+        self.lines.push((old.to_owned(), new.to_owned()));
         Ok(true)
+    }
+
+    /// The arguments of each [`Self::rename`] that took effect.
+    pub fn lines(&self) -> &[(String, String)] {
+        &self.lines
     }
 
     fn original(&self, name: &str) -> Option<&'static str> {
@@ -58,7 +67,7 @@ impl Renames {
 
     #[inline]
     fn entry(&self, name: &[u8]) -> Option<Option<&'static str>> {
-        self.0
+        self.names
             .iter()
             .rfind(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
             .map(|(_, original)| *original)
@@ -67,7 +76,7 @@ impl Renames {
     /// Whether the command table is wrong about this request.
     #[inline]
     pub fn affects(&self, args: Args<'_>) -> bool {
-        !self.0.is_empty() && args.get(0).is_some_and(|name| self.entry(name).is_some())
+        !self.names.is_empty() && args.get(0).is_some_and(|name| self.entry(name).is_some())
     }
 
     /// Looks up the first word of a request.

@@ -78,6 +78,11 @@ pub enum Error {
         "key '{key}' takes {size} bytes: raise proto-max-bulk-len, client-query-buffer-limit and any maxmemory-clients above that on the target"
     )]
     ValueTooLarge { key: String, size: usize },
+    #[error(
+        "the files have search definitions of Redis or Valkey that cannot be imported: {0}. To take the keys without them, \
+         add --skip-foreign-indexes, and create them again afterwards"
+    )]
+    ForeignIndexes(String),
     #[error("cannot restore key '{key}': {source}")]
     Key { key: String, source: nuthatch_client::Error },
     #[error("the target evicted {0} keys: raise memory-limit or maxmemory, or add shards")]

@@ -40,6 +40,9 @@ pub struct Restore {
     /// Keep the target's keys, and overwrite those of the same name
     #[arg(long)]
     merge: bool,
+    /// Restore the keys although the files have search indexes of Redis or Valkey, which cannot be imported
+    #[arg(long)]
+    skip_foreign_indexes: bool,
     /// Check the files and the target, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -113,6 +116,9 @@ impl Restore {
         let target = Target::connect(&self.options, runtime)?;
         self.check_empty(&target)?;
         let mut report = self.verify(&files, &target)?;
+        if !report.foreign.is_empty() && !self.skip_foreign_indexes {
+            return Err(Error::ForeignIndexes(Vec::from_iter(report.foreign).join(", ")));
+        }
         if !self.dry_run {
             // Verifying can take long, and clients may have written meanwhile.
             self.check_empty(&target)?;

@@ -24,6 +24,7 @@ pub(crate) mod intent;
 mod layout;
 mod libraries;
 mod lineage;
+mod member_keys;
 pub mod migration;
 pub mod node;
 mod options;
@@ -60,10 +61,11 @@ pub use rejected::Rejected;
 pub use scripts::ScriptRecords;
 pub use shard::{CopyReport, Grant, Restarted, Shard, ShardState};
 pub use slots::SlotRange;
-pub use users::{UserRecord, UserRecords, UserUpdate};
+pub use users::{REPLACED_MAX, UserRecord, UserRecords, UserUpdate};
 pub use version::ClusterVersion;
 pub use wire::DecodeError;
 
+pub use self::member_keys::MemberKeys;
 use crate::mutation::Rules;
 use proposal::Outcomes;
 use slots::{NOBODY, ShardIndex, SlotTable};
@@ -153,12 +155,6 @@ impl Topology {
     /// How many times the metadata group was rebuilt by a forced recovery.
     pub fn generation(&self) -> u32 {
         self.generation
-    }
-
-    /// What members prove their membership with: the id of the cluster's first metadata group. It is random, survives
-    /// forced recovery, and must never be logged or shown to clients.
-    pub fn member_key(&self) -> GroupId {
-        self.origin
     }
 
     /// The last index of the metadata log that this value includes, whether or not that entry changed anything.
@@ -265,6 +261,10 @@ impl Topology {
         let owned =
             |(range, place): (SlotRange, ShardIndex)| Some((range, self.shards.get(usize::from(place))?));
         self.slots.ranges().into_iter().filter_map(owned).collect()
+    }
+
+    fn last_forgotten(&self) -> Option<NodeId> {
+        self.tombstones.iter().max_by_key(|(_, index)| **index).map(|(node, _)| *node)
     }
 
     /// Whether the node was a member once and was forgotten (or left), as far as that is remembered.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use nuthatch_acl::{DEFAULT_USER, Options, Renames, Users, file};
+use nuthatch_proto::command_table::is_peer_name;
 
 use crate::error::{ConfigError, Place};
 use crate::source::Line;
@@ -77,8 +78,6 @@ pub struct Declared {
     pub users: Users,
     /// The `rename-command` lines.
     pub renames: Renames,
-    /// The commands in such lines that this server does not have.
-    pub unknown_renames: Vec<String>,
 }
 
 impl Declared {
@@ -95,7 +94,9 @@ impl Declared {
             };
             match declared.renames.rename(old, new) {
                 Ok(true) => {}
-                Ok(false) => declared.unknown_renames.push(old.clone()),
+                // Only Redis or Valkey has it, so nothing stays open.
+                Ok(false) if is_peer_name(&old.to_ascii_lowercase()) => {}
+                Ok(false) => errors.push(invalid(&format!("there is no command '{old}'"))),
                 Err(error) => errors.push(invalid(&error.to_string())),
             }
         }

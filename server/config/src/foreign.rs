@@ -1,11 +1,12 @@
 //! Lines that Redis or Valkey starts with, and that have no exact meaning here. Each is adapted or skipped with a warning.
 
-use crate::options::{self, OptionSpec};
+use crate::ConfigError;
+use crate::options::{self, OptionSpec, protections};
 use crate::source::Line;
 
 /// How the options of the modules in Redis's and Valkey's images begin. Each release of a module adds some.
-const MODULE_PREFIXES: [&str; 9] =
-    ["search-", "ts-", "bf-", "cf-", "search.", "json.", "bf.", "ldap.", "lua."];
+/// Those of the LDAP module protect access, and so are errors.
+const MODULE_PREFIXES: [&str; 8] = ["search-", "ts-", "bf-", "cf-", "search.", "json.", "bf.", "lua."];
 
 /// Overwritten keys, changed types and arrays.
 const MISSING_EVENT_CLASSES: [char; 3] = ['o', 'c', 'a'];
@@ -14,7 +15,7 @@ const MISSING_EVENT_CLASSES: [char; 3] = ['o', 'c', 'a'];
 const HOUR_MILLISECONDS: u64 = 3_600_000;
 
 /// Adapts the lines, and returns the warnings.
-pub(crate) fn adapt(lines: &mut Vec<Line>) -> Vec<String> {
+pub(crate) fn adapt(lines: &mut Vec<Line>, errors: &mut Vec<ConfigError>) -> Vec<String> {
     let mut warnings = Vec::new();
     lines.retain_mut(|line| {
         let name = line.name.to_ascii_lowercase();
@@ -24,6 +25,15 @@ pub(crate) fn adapt(lines: &mut Vec<Line>) -> Vec<String> {
             warnings
                 .push(format!("option '{name}' belongs to a module of Redis or Valkey, and has no effect"));
             return false;
+        }
+        if name == "loadmodule"
+            && let Some(path) = line.words.first().filter(|path| !protections::is_bundled_module(path))
+        {
+            let reason = format!(
+                "{}: Nuthatch loads no modules, and does not have the features of {path}",
+                line.place
+            );
+            errors.push(ConfigError::Conflict { name: "loadmodule", reason });
         }
         let value = line.words.join(" ");
         if let Some(nearest) = nearest_value(&name, &value) {

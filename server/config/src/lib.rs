@@ -48,7 +48,9 @@ pub use self::options::defrag::DefragSettings;
 pub use self::options::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
 pub use self::options::observation::{LatencySettings, SlowlogSettings};
 pub use self::options::own::{Compatibility, LogFormat, LogLevel, Permission, Settings, Supervised};
-pub use self::options::persistence::{AppendFsync, PersistenceSettings, ShutdownOptions};
+pub use self::options::persistence::{
+    AppendFsync, DEFAULT_SAVE_POINTS, PersistenceSettings, ShutdownOptions,
+};
 pub use self::options::replication::{DisklessLoad, ReplicationSettings};
 pub use self::options::tls::{AuthClients, TlsSettings, UserField};
 pub use self::options::values::ValueSettings;
@@ -129,7 +131,7 @@ impl Config {
             source::Asked::Help => return Some(Request::Help),
             source::Asked::Run { file, lines } => (file, lines),
         };
-        let adaptations = foreign::adapt(&mut lines);
+        let adaptations = foreign::adapt(&mut lines, errors);
         let mut values = Values::default();
         errors.extend(lines.iter().filter_map(|line| values.apply(line).err()));
         values.apply_proxy_only_defaults();

@@ -17,6 +17,7 @@ pub(crate) mod observation;
 pub(crate) mod own;
 mod peers;
 pub(crate) mod persistence;
+pub(crate) mod protections;
 mod redis;
 pub(crate) mod replication;
 pub(crate) mod tls;

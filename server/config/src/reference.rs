@@ -4,6 +4,7 @@
 //! `NUTHATCH_UPDATE_DOCS=1`.
 
 use crate::kind::Kind;
+use crate::options::protections;
 use crate::options::{self, Change, Effect, OptionSpec, consequences};
 
 fn works(spec: &OptionSpec) -> bool {
@@ -81,6 +82,13 @@ pub fn markdown() -> String {
         text.push_str(&format!("| `{name}` | {values} | {default} | {change} | {doc} |\n"));
     }
     text.push_str(
+        "\n## Redis options that are refused\n\nThese protect data or access in Redis or Valkey. Any value but the default \
+         stops the start, and `CONFIG SET` refuses it.\n\n| Option | Reason |\n|---|---|\n",
+    );
+    for (spec, remedy) in protections::REFUSED {
+        text.push_str(&format!("| `{}` | {remedy} |\n", spec.name));
+    }
+    text.push_str(
         "\n## Redis options without effect\n\nThe node accepts these and returns them from `CONFIG GET`. When one \
          differs from its default, the node logs a warning, at startup and at `CONFIG SET`.\n\n\
          | Option | Consequence |\n|---|---|\n",
@@ -89,7 +97,10 @@ pub fn markdown() -> String {
         text.push_str(&format!("| {} | {consequence}. |\n", in_quotes(names)));
     }
     text.push_str("\nThe others only tune or debug Redis: ");
-    let kept = options::all().filter(|spec| !works(spec) && consequences::of(spec.name).is_none());
+    let is_listed = |spec: &OptionSpec| {
+        consequences::of(spec.name).is_some() || protections::REFUSED.iter().any(|(other, _)| *other == spec)
+    };
+    let kept = options::all().filter(|spec| !works(spec) && !is_listed(spec));
     text.push_str(&in_quotes(&kept.map(|spec| spec.name).collect::<Vec<_>>()));
     text.push_str(".\n");
     text

@@ -6,6 +6,7 @@ use std::thread;
 use nuthatch_acl::{Dialect, Options};
 
 use crate::options::own::{Compatibility, octal_mode};
+use crate::options::protections;
 use crate::options::replication::primary;
 use crate::values::Values;
 use crate::{ConfigError, Settings};
@@ -18,6 +19,7 @@ impl Settings {
     pub(crate) fn new(values: &Values) -> Result<Self, ConfigError> {
         let mut settings = Self::unchecked(values);
         settings.check_tls()?;
+        protections::check(values, &settings)?;
         let has_only_a_socket = settings.port == 0 && settings.tls.port == 0 && settings.unixsocket.is_some();
         if settings.cluster.enabled && has_only_a_socket {
             return option!("port").conflict(
@@ -47,6 +49,7 @@ impl Settings {
         let mut settings = Self::unchecked(values);
         let groups = [
             settings.check_tls(),
+            protections::check(values, &settings),
             settings.check_cluster(),
             settings.check_source(values),
             check_primary(values),

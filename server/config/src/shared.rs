@@ -1,8 +1,10 @@
 //! The options that CONFIG SET on a proxy port stores for all members.
 
+use std::collections::BTreeMap;
+
 use crate::Config;
 use crate::kind::{Kind, named_output_limits};
-use crate::options::{Change, OptionSpec};
+use crate::options::{self, Change, OptionSpec};
 
 impl OptionSpec {
     /// Free text is never shared: it is a path, an address, a name or a secret.
@@ -39,6 +41,12 @@ impl Config {
     pub fn configured_value(&self, option: &OptionSpec) -> Option<String> {
         let values = self.configured.lock();
         values.is_given(option).then(|| values.get(option).to_owned())
+    }
+
+    /// The options that can be shared and that the file or a flag sets, with their values.
+    pub fn configured_shared_options(&self) -> BTreeMap<String, String> {
+        let shared = options::all().filter(|option| option.is_shared());
+        shared.filter_map(|option| Some((option.name.to_owned(), self.configured_value(option)?))).collect()
     }
 
     /// What CONFIG SET makes of an option that has the value `current`. It may change only a part.

@@ -73,8 +73,8 @@ impl Values {
             _ => None,
         };
         let value = match &inner_words.as_ref().unwrap_or(words)[..] {
-            // Several lines of `save` add up.
-            words if kind == Kind::Save => save_line(self.get(option), words),
+            // Several lines of `save` add up, and the first replaces the default.
+            words if kind == Kind::Save && self.is_given(option) => save_line(self.get(option), words),
             words if matches!(kind, Kind::PerUser | Kind::PerDatabase(_)) => {
                 format!("{} {}", self.get(option), words.join(" "))
             }

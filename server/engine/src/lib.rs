@@ -50,7 +50,8 @@ pub use execute::reservation::Reservation;
 pub use execute::transaction::{Places, Transaction};
 pub use execute::waiting::{Attempt, Wait};
 pub use execute::watch::{TouchFlag, Watching};
-pub use format::foreign_search::ForeignSearch;
+pub use format::foreign_search::{ForeignIndexes, ForeignSearch};
+pub use format::rdb::Version as RdbVersion;
 pub use format::rdb::checksum::Crc64;
 pub use format::rdb::file::{
     INDEXES_FIELD, LoadError, Outline, RDB_MAGIC_LEN, RdbKey, RdbReader, RdbWriter, later_rdb_version,
@@ -59,6 +60,7 @@ pub use format::{libraries, record};
 pub use store::codec::force_compression;
 pub use store::context::{Context, Stats};
 pub use store::effect::{Effect, EffectSink, Indexes, NoEffects, Running};
+pub use store::journal::Moment;
 pub use store::mark::{Conflict, OnBusy};
 pub use store::module_tuning::ModuleTuning;
 pub use store::reclaim::Debt;

@@ -18,6 +18,7 @@ pub(crate) mod density;
 pub(crate) mod effect;
 pub(crate) mod entry;
 pub(crate) mod indexes;
+pub(crate) mod journal;
 pub(crate) mod key_hash;
 pub(crate) mod mark;
 pub(crate) mod meter;

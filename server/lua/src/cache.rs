@@ -43,6 +43,9 @@ pub struct Scripts {
     pub running: Running,
     /// The function libraries, which SCRIPT FLUSH leaves alone.
     pub functions: Functions,
+    /// The interpreter of the libraries that have state.
+    pub stateful: crate::SharedVm,
+    pub(crate) json: crate::cjson::Shared,
     /// Whether scripts may run what they may not (DEBUG SET-DISABLE-DENY-SCRIPTS).
     pub undenied: AtomicBool,
 }
@@ -128,6 +131,7 @@ impl Scripts {
             .chain(cache.evictable.values())
             .for_each(|source| source.used.store(0, Relaxed));
         *cache = Cache { evicted: cache.evicted, flushed: cache.flushed + 1, ..Cache::default() };
+        self.json.reset_for_scripts();
     }
 
     /// How often all were forgotten: interpreters forget what they have compiled by it.

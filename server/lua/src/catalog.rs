@@ -1,7 +1,7 @@
 //! The function libraries and what they declare, shared by all threads.
 //!
 //! A library's code runs once here, in an interpreter of its own, to learn its functions. It runs again in each
-//! interpreter that is asked for one of them.
+//! interpreter that is asked for one of them. A library that may keep state between calls runs in only one: [`crate::SharedVm`].
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -27,6 +27,8 @@ pub struct Library {
     pub code: Arc<[u8]>,
     /// Its functions, ascending by name; none if its code has failed.
     pub functions: Vec<(Declaration, Arc<Source>)>,
+    /// Whether one of them may keep anything from one call to the next.
+    pub has_state: bool,
 }
 
 /// All libraries at one time.
@@ -74,13 +76,16 @@ impl Catalog {
                 update.push((name.to_owned(), None));
                 continue;
             };
-            let (declared, heap) = declare(code, memory_limit, timeout).unwrap_or_else(|error| {
+            let (declared, has_state, heap) = declare(code, memory_limit, timeout).unwrap_or_else(|error| {
                 problems.push((name, error));
-                (Vec::new(), 0)
+                (Vec::new(), false, 0)
             });
             let sources = Source::of_functions(code, &declared);
-            let library =
-                Library { code: Arc::clone(code), functions: declared.into_iter().zip(sources).collect() };
+            let library = Library {
+                code: Arc::clone(code),
+                functions: declared.into_iter().zip(sources).collect(),
+                has_state,
+            };
             let taken = library.keys().position(|key| {
                 let mut owners = self.functions.get(&key).into_iter().flatten();
                 owners.any(|(owner, _)| !replaced.contains(&Arc::as_ptr(owner))) || !added.insert(key)
@@ -136,14 +141,19 @@ impl Catalog {
     }
 }
 
-/// Runs a library's code. Returns its functions, and the bytes by which the heap has grown.
-fn declare(code: &[u8], memory_limit: usize, timeout: Duration) -> Result<(Vec<Declaration>, usize), String> {
+/// Runs a library's code. Returns its functions, whether it has state, and the bytes by which the heap has grown.
+fn declare(
+    code: &[u8],
+    memory_limit: usize,
+    timeout: Duration,
+) -> Result<(Vec<Declaration>, bool, usize), String> {
     let mut vm = Vm::new().map_err(|error| format!("ERR the interpreter cannot start: {error}"))?;
     vm.set_limit(memory_limit);
     let before = vm.live_memory();
     let registered = vm.evaluate(code, timeout)?;
     let heap = vm.live_memory().saturating_sub(before);
-    Ok((registered.functions.into_values().map(|(declaration, _)| declaration).collect(), heap))
+    let has_state = vm.has_state(&registered);
+    Ok((registered.functions.into_values().map(|(declaration, _)| declaration).collect(), has_state, heap))
 }
 
 /// The current catalog.
@@ -166,7 +176,8 @@ impl Functions {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    pub(crate) fn find(&self, name: &[u8]) -> Option<(Arc<Library>, usize)> {
+    /// The library that has the function of that name, and its index there.
+    pub fn find(&self, name: &[u8]) -> Option<(Arc<Library>, usize)> {
         self.catalog.lock().find(name).map(|(library, index)| (Arc::clone(library), index))
     }
 

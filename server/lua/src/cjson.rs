@@ -12,12 +12,14 @@
 mod decode;
 mod encode;
 mod number;
+mod shared;
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use mlua::{Function, Lua, MultiValue, Result, Table, Value};
 
+pub(crate) use self::shared::{Local, Shared};
 use crate::arguments::Arguments;
 
 /// How deep tables are in each other at most, whatever the settings say.
@@ -40,6 +42,8 @@ enum Invalid {
 /// What a script may choose.
 #[derive(Debug)]
 struct Settings {
+    /// A script has called one of the functions that set them.
+    is_touched: Cell<bool>,
     /// An array with many gaps is an object, not an error.
     sparse_convert: Cell<bool>,
     /// It has many if its length is so many times the number of its elements; 0: never.
@@ -61,6 +65,7 @@ struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            is_touched: Cell::new(false),
             sparse_convert: Cell::new(false),
             sparse_ratio: Cell::new(2),
             sparse_safe: Cell::new(10),
@@ -75,18 +80,34 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    fn copy_from(&self, other: &Self) {
+        self.sparse_convert.set(other.sparse_convert.get());
+        self.sparse_ratio.set(other.sparse_ratio.get());
+        self.sparse_safe.set(other.sparse_safe.get());
+        self.encode_depth.set(other.encode_depth.get());
+        self.decode_depth.set(other.decode_depth.get());
+        self.encode_invalid.set(other.encode_invalid.get());
+        self.decode_invalid.set(other.decode_invalid.get());
+        self.precision.set(other.precision.get());
+        self.keep_buffer.set(other.keep_buffer.get());
+        self.mark_arrays.set(other.mark_arrays.get());
+    }
+}
+
 /// The library.
-pub(crate) fn table(lua: &Lua) -> Result<Table> {
+fn table(lua: &Lua, settings: Rc<Settings>) -> Result<Table> {
     let next: Function = lua.globals().raw_get("next")?;
-    made(lua, &next)
+    made(lua, &next, settings)
 }
 
 /// A library with settings of its own.
-fn made(lua: &Lua, next: &Function) -> Result<Table> {
-    let (table, settings) = (lua.create_table()?, Rc::new(Settings::default()));
+fn made(lua: &Lua, next: &Function, settings: Rc<Settings>) -> Result<Table> {
+    let table = lua.create_table()?;
     let add = |name: &str, function: fn(&Settings, &Arguments<'_>) -> Result<MultiValue>| {
         let settings = Rc::clone(&settings);
         let function = lua.create_function(move |lua, values: MultiValue| {
+            settings.is_touched.set(true);
             function(&settings, &Arguments::new(lua, values))
         })?;
         table.raw_set(name, function)
@@ -119,7 +140,7 @@ fn made(lua: &Lua, next: &Function) -> Result<Table> {
         })?,
     )?;
     let step = next.clone();
-    table.raw_set("new", lua.create_function(move |lua, ()| made(lua, &step))?)?;
+    table.raw_set("new", lua.create_function(move |lua, ()| made(lua, &step, Rc::default()))?)?;
     table.raw_set("null", Value::NULL)?;
     table.raw_set("_NAME", "cjson")?;
     table.raw_set("_VERSION", "2.1.0")?;

@@ -34,7 +34,7 @@ pub use self::catalog::{Catalog, Functions, LOAD_TIMEOUT, Library, RELOAD_TIMEOU
 pub use self::register::Declaration;
 pub use self::running::{Kill, Progress, Running};
 pub use self::source::{Digest, ScriptFlags, Source};
-pub use self::vm::{Control, Host, Invocation, NotRun, Outcome, Rejected, Script, Vm};
+pub use self::vm::{Control, Host, Invocation, NotRun, Outcome, Rejected, Script, SharedVm, Vm};
 
 #[cfg(test)]
 mod tests;

@@ -39,6 +39,7 @@ const ARGS_STEP: usize = 1 << 20;
 
 // From `interpreter.c`.
 unsafe extern "C-unwind" {
+    fn nuthatch_has_state(state: *mut lua_State) -> c_int;
     fn nuthatch_protect(state: *mut lua_State) -> c_int;
     fn nuthatch_setglobal(state: *mut lua_State);
     fn nuthatch_setheaplimit(state: *mut lua_State, bytes: usize);
@@ -49,6 +50,14 @@ unsafe extern "C-unwind" {
     );
     fn nuthatch_setstackend(state: *mut lua_State, address: usize);
 }
+
+/// Whether a function may keep anything from one call to the next.
+pub(crate) fn has_state(lua: &Lua, function: &Function) -> mlua::Result<bool> {
+    // SAFETY: it follows Lua's calling convention, and gets a function as its only argument.
+    unsafe { lua.create_c_function(nuthatch_has_state) }?.call(function)
+}
+
+type Reserve = Box<dyn Fn(usize) -> bool>;
 
 /// Asks the host before the heap grows.
 struct Growth {
@@ -146,6 +155,8 @@ pub(crate) struct Machine {
     /// Keeps `state` alive.
     lua: Lua,
     growth: Option<Rc<Growth>>,
+    /// That of the thread which has the interpreter.
+    reserve: Rc<RefCell<Option<Reserve>>>,
 }
 
 /// Adds `call`, `pcall` and `acl_check_cmd` to the table `redis`, and replaces the generator in `math`.
@@ -201,6 +212,7 @@ impl Machine {
             names: Box::new(Names::new(lua)?),
             base,
             growth: None,
+            reserve: Rc::default(),
             lua: lua.clone(),
         })
     }
@@ -208,7 +220,10 @@ impl Machine {
     /// Has `reserve` asked before the heap grows beyond its present size, and forgets its last refusal.
     #[inline]
     pub(crate) fn meter_growth(&mut self, reserve: impl Fn(usize) -> bool + 'static) {
+        self.reserve.borrow_mut().get_or_insert_with(|| Box::new(reserve));
         let growth = self.growth.get_or_insert_with(|| {
+            let current = Rc::clone(&self.reserve);
+            let reserve = move |bytes| current.borrow().as_ref().is_none_or(|reserve| reserve(bytes));
             let meter = self.exchange.meter.get_or_init(|| Meter(Rc::new(reserve)));
             self.lua.set_app_data(meter.clone());
             Rc::new(Growth { lua: self.lua.clone(), meter: meter.clone(), limit: Cell::new(None) })
@@ -218,6 +233,12 @@ impl Machine {
         }
         // SAFETY: the state is alive, and the hook is removed before its argument is dropped.
         unsafe { nuthatch_setongrowth(self.state, Some(on_growth), Rc::as_ptr(growth).cast()) }
+    }
+
+    /// Drops all that belongs to this thread. `false` if a script is under way, which cannot go on elsewhere.
+    pub(crate) fn leave_thread(&mut self) -> bool {
+        self.reserve.take();
+        self.running.is_none()
     }
 
     /// Has the collector run before garbage fills a heap of so many bytes.

@@ -95,7 +95,7 @@ for name, value in next, _G do
   function_globals[name] = value
 end
 function_globals._G = function_globals
-function_globals.cjson = protect(cjson.new())
+function_globals.cjson = protect(server.function_cjson)
 protect(setmetatable(function_globals, strict))
 
 -- What the code of a function library sees while it loads: the table `redis`, without anything that runs a command.

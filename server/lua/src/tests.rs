@@ -3,7 +3,6 @@
 mod interpreter;
 
 use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use nuthatch_proto::memory::Purpose;
@@ -95,7 +94,7 @@ impl Bench {
         self.call(&mut vm, script, words, keys).replace(&digest.to_string(), "SHA")
     }
 
-    fn call(&self, vm: &mut Vm, script: Rc<Script>, words: &[&str], keys: usize) -> String {
+    fn call(&self, vm: &mut Vm, script: Arc<Script>, words: &[&str], keys: usize) -> String {
         let words: OwnedArgs = words.iter().collect();
         let (keys, args) = (words.as_args().take(keys), words.as_args().skip(keys));
         let mut out = Vec::new();

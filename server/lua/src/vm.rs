@@ -8,6 +8,9 @@
 //! `pcall` keeps it.
 
 mod functions;
+mod shared;
+
+pub use self::shared::SharedVm;
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -93,7 +96,7 @@ pub struct Script {
 /// What a script is called with.
 pub struct Invocation<'a> {
     /// The script to run.
-    pub script: Rc<Script>,
+    pub script: Arc<Script>,
     /// `KEYS`.
     pub keys: Args<'a>,
     /// `ARGV`.
@@ -120,13 +123,14 @@ pub struct Vm {
     lua: Lua,
     /// Makes the environment of a function library.
     library_environment: Function,
+    json: cjson::Local,
     /// What was compiled.
-    scripts: HashMap<Digest, Rc<Script>, RandomState>,
+    scripts: HashMap<Digest, Arc<Script>, RandomState>,
     /// The same by a hash of the text that is far cheaper than SHA1.
-    by_text: HashMap<u64, Rc<Script>, RandomState>,
+    by_text: HashMap<u64, Arc<Script>, RandomState>,
     loaded: functions::Loaded,
     /// The script that is suspended, and what it has asked for.
-    suspended: Option<(Rc<Script>, Request)>,
+    suspended: Option<(Arc<Script>, Request)>,
     /// The bytes of text compiled since `scripts` was last compared with the cache.
     unswept: usize,
     /// The heap's size as last reported.
@@ -144,7 +148,8 @@ impl Vm {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         let exchange = Rc::<Exchange>::default();
-        let server = server_table(&lua, Rc::clone(&exchange), api::table(&lua, &exchange)?)?;
+        let json = cjson::Local::default();
+        let server = server_table(&lua, Rc::clone(&exchange), api::table(&lua, &exchange)?, &json)?;
         let prelude = lua.load(PRELUDE).set_name(failure::PRELUDE_NAME).set_mode(ChunkMode::Text);
         let library_environment = prelude.call(server)?;
         let handler = lua.create_function(|lua, error: Value| failure::last(lua, error))?;
@@ -154,6 +159,7 @@ impl Vm {
             exchange,
             lua,
             library_environment,
+            json,
             scripts: HashMap::default(),
             by_text: HashMap::default(),
             loaded: functions::Loaded::default(),
@@ -206,7 +212,7 @@ impl Vm {
 
     /// Drops all that can be compiled again.
     fn unload(&mut self) {
-        self.loaded = functions::Loaded::default();
+        self.loaded.unload_stateless();
         self.forget(|_| true);
         self.collect();
     }
@@ -221,6 +227,12 @@ impl Vm {
         is_due
     }
 
+    /// Exchanges the settings of `cjson` with the other interpreters. To be called before and after a script.
+    #[inline]
+    pub fn sync_json(&mut self, scripts: &Scripts) {
+        self.json.sync(&scripts.json);
+    }
+
     /// Takes back what it has reported.
     pub fn retire(self, scripts: &Scripts) {
         scripts.heap_changed(self.reported, 0);
@@ -228,15 +240,15 @@ impl Vm {
 
     /// A script that was compiled here and is still cached. This counts as a use.
     #[inline]
-    pub fn find(&self, digest: Digest, scripts: &Scripts) -> Option<Rc<Script>> {
+    pub fn find(&self, digest: Digest, scripts: &Scripts) -> Option<Arc<Script>> {
         self.scripts.get(&digest).filter(|script| scripts.touch(&script.source)).cloned()
     }
 
     /// The same by its text.
     #[inline]
-    pub fn find_text(&self, text: &[u8], scripts: &Scripts) -> Option<Rc<Script>> {
+    pub fn find_text(&self, text: &[u8], scripts: &Scripts) -> Option<Arc<Script>> {
         let script = self.by_text.get(&self.by_text.hasher().hash_one(text))?;
-        (script.source.text() == text && scripts.touch(&script.source)).then(|| Rc::clone(script))
+        (script.source.text() == text && scripts.touch(&script.source)).then(|| Arc::clone(script))
     }
 
     fn forget(&mut self, is_stale: impl Fn(&Source) -> bool) {
@@ -263,7 +275,7 @@ impl Vm {
         source: Arc<Source>,
         scripts: &Scripts,
         retention: Retention,
-    ) -> Result<Rc<Script>, Vec<u8>> {
+    ) -> Result<Arc<Script>, Vec<u8>> {
         self.sweep(scripts);
         let compiled = match self.load(&source) {
             Err(Error::MemoryError(_)) => {
@@ -276,9 +288,9 @@ impl Vm {
             format!("ERR Error compiling script (new function): {}", failure::message(&error)).into_bytes()
         })?;
         self.unswept += source.bytes();
-        let script = Rc::new(Script { source: scripts.keep(source, retention), function });
-        self.scripts.insert(script.source.digest, Rc::clone(&script));
-        self.by_text.insert(self.by_text.hasher().hash_one(script.source.text()), Rc::clone(&script));
+        let script = Arc::new(Script { source: scripts.keep(source, retention), function });
+        self.scripts.insert(script.source.digest, Arc::clone(&script));
+        self.by_text.insert(self.by_text.hasher().hash_one(script.source.text()), Arc::clone(&script));
         Ok(script)
     }
 
@@ -315,7 +327,7 @@ impl Vm {
 
     fn serve(
         &mut self,
-        script: Rc<Script>,
+        script: Arc<Script>,
         mut next: Option<Request>,
         host: &mut impl Host,
         reply: &mut ReplyWriter<'_>,
@@ -421,15 +433,22 @@ fn explain(mut error: Vec<u8>, limit: usize) -> Vec<u8> {
 }
 
 /// What the prelude is given.
-fn server_table(lua: &Lua, exchange: Rc<Exchange>, redis: Table) -> Result<Table, Error> {
+fn server_table(
+    lua: &Lua,
+    exchange: Rc<Exchange>,
+    redis: Table,
+    json: &cjson::Local,
+) -> Result<Table, Error> {
     let libraries = lua.create_table()?;
     libraries.raw_set("redis", redis)?;
     libraries.raw_set("bit", bit::table(lua)?)?;
-    libraries.raw_set("cjson", cjson::table(lua)?)?;
+    let [of_scripts, of_functions] = json.tables(lua);
+    libraries.raw_set("cjson", of_scripts?)?;
     libraries.raw_set("cmsgpack", cmsgpack::table(lua)?)?;
     libraries.raw_set("struct", packing::table(lua)?)?;
     let server = lua.create_table()?;
     server.raw_set("libraries", libraries)?;
+    server.raw_set("function_cjson", of_functions?)?;
     server.raw_set("plain", lua.create_function(failure::plain)?)?;
     let shared = Rc::clone(&exchange);
     server.raw_set("is_killed", lua.create_function(move |_, ()| Ok(shared.is_killed.get()))?)?;

@@ -5,7 +5,6 @@ use nuthatch_proto::item::{Kind, Options, Status};
 use crate::VERSION;
 use crate::queue::{Answer, Error, Style};
 use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Login, Requests};
-use crate::stats::Recognized;
 use crate::words::Words;
 
 pub(crate) const REQUEST_MAGIC: u8 = 0x80;
@@ -124,7 +123,7 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let (extras, key) = input.get(HEADER_LEN..head_len)?.split_at(extras_len);
     let value = input[head_len..].get(..value_len);
     // As memcached without SASL, a server without passwords goes on after any login.
-    let ignores_login = command == Command::Login && requests.host.recognize(b"", b"") == Recognized::Nothing;
+    let ignores_login = command == Command::Login && !requests.host.has_logins();
     if command == Command::Login && !ignores_login {
         requests.session.login = Login::Required;
     }

@@ -32,7 +32,7 @@ impl Codec {
         let session = Session {
             position: Position::Start,
             queue: Queue::default(),
-            login: Login::Optional { is_first_request: true },
+            login: Login::Settled,
             is_abandoned: false,
             random: seed,
         };

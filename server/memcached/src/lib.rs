@@ -28,7 +28,7 @@ mod text;
 mod words;
 
 pub use self::codec::{Codec, Progress};
-pub use self::stats::{Counter, Host, Recognized, StatsGroup};
+pub use self::stats::{Counter, Host, StatsGroup};
 
 /// The reply of `version`.
 pub const VERSION: &str = version!();

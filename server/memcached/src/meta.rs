@@ -279,7 +279,9 @@ fn write_flags(kind: Kind, key: &[u8], flags: Words<'_>, report: Option<&Report>
             (b'f', Some(report)) if is_get => put_number(out, b" f", report.header.flags),
             (b'l', Some(report)) if is_get => put_number(out, b" l", report.number),
             // Recording the first read would make it a write.
-            (b'h', Some(report)) if is_get => put_number(out, b" h", u8::from(!report.is_created)),
+            (b'h', Some(report)) if is_get => {
+                put_number(out, b" h", u8::from(!(report.is_created || report.is_unread)))
+            }
             _ => {}
         }
     }

@@ -5,7 +5,7 @@
 use nuthatch_proto::item::{Header, Kind, Report, Status};
 
 use crate::queue::{Action, Answer, Entry, Error, Local, Style};
-use crate::request::{Login, Position, Session};
+use crate::request::{Login, Session};
 use crate::stats::{Counter, Host};
 use crate::words::number;
 use crate::{binary, meta, text};
@@ -160,8 +160,6 @@ impl Replies {
         self.skipped = rest - self.copied;
         if matches!(entry.action, Action::Login) && answer == Answer::Status(Status::Done) {
             session.login = Login::Settled;
-        } else if matches!(entry.action, Action::Login) && session.login == Login::Presumed {
-            session.position = Position::Closed;
         }
         session.queue.pop();
     }

@@ -1,6 +1,7 @@
 //! Writes the RESP for a parsed request, and queues its reply.
 
 use nuthatch_proto::command_table::DataCommand;
+use nuthatch_proto::item::FLUSH_ITEMS;
 use nuthatch_proto::item::{Header, Kind, Operation, State};
 use nuthatch_proto::resp::encode_request;
 use nuthatch_proto::splitmix;
@@ -44,14 +45,9 @@ pub(crate) enum Position {
 /// Whether a text `set` is a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Login {
-    /// The connection has a user, and its first `set` may name another.
-    Optional {
-        is_first_request: bool,
-    },
-    /// That `set` was taken for a login. If it fails, the connection closes, so that a client which meant none recovers.
-    Presumed,
     /// Every other request is refused. So a client whose login has failed never acts as another user.
     Required,
+    /// The connection has a user, so every `set` is a write.
     Settled,
 }
 
@@ -163,7 +159,7 @@ impl Requests<'_> {
             // A timer would be lost with its node.
             return self.fail(&Error::Invalid(b"flush_all with a delay is not supported"), style);
         }
-        encode_request(self.resp, &["FLUSHDB", "ASYNC"]);
+        encode_request(self.resp, &["FLUSHDB", FLUSH_ITEMS]);
         self.session.queue.push(Action::Flush, style, b"", 0);
     }
 

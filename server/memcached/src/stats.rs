@@ -6,23 +6,8 @@ pub trait Host {
     fn count(&self, counter: Counter);
     /// The names and values for `stats`.
     fn stats(&self, group: StatsGroup) -> Vec<(&'static str, String)>;
-    /// What the server knows of a user name and a password.
-    fn recognize(&self, user: &[u8], password: &[u8]) -> Recognized;
-}
-
-/// How much a value resembles a login.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Recognized {
-    /// The server has no user to log in as.
-    Nothing,
-    /// It has other users, or does not know all of them.
-    OtherUsers,
-    /// The user exists, and needs no password.
-    User,
-    /// The user has another password.
-    WrongPassword,
-    /// The user has that password.
-    Password,
+    /// Whether the server has a password, or a user besides the default one.
+    fn has_logins(&self) -> bool;
 }
 
 /// An argument of `stats` that has a reply.

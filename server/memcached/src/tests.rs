@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use nuthatch_proto::item::Header;
 use proptest::prelude::*;
 
-use crate::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
+use crate::{Codec, Counter, Host, Progress, StatsGroup};
 
 const MAX_ITEM_SIZE: usize = 10;
 
@@ -17,8 +17,8 @@ impl Host for Counts {
         self.0.borrow_mut().push(counter);
     }
 
-    fn recognize(&self, user: &[u8], _: &[u8]) -> Recognized {
-        if user == b"cache" { Recognized::Password } else { Recognized::OtherUsers }
+    fn has_logins(&self) -> bool {
+        true
     }
 
     fn stats(&self, _: StatsGroup) -> Vec<(&'static str, String)> {

@@ -6,14 +6,10 @@ use nuthatch_proto::item::{Kind, Options, Report, Status};
 use crate::meta;
 use crate::queue::{Action, Answer, BAD_FORMAT, Error, Style};
 use crate::request::{ItemRequest, KEY_MAX, LOGIN_MAX, Login, Position, Requests};
-use crate::stats::Recognized;
 use crate::words::{self, Words, number, put_line, put_number};
 
 /// The longest line, except for those of `get` and `gat`.
 pub(crate) const LINE_MAX: usize = 2048;
-
-/// The protocol ignores the key of a login, and clients usually send this one.
-const LOGIN_KEY: &[u8] = b"auth";
 
 const BAD_EXPIRY: Error<'static> = Error::Invalid(b"invalid exptime argument");
 
@@ -30,14 +26,7 @@ pub(crate) fn parse(input: &[u8], requests: &mut Requests<'_>) -> Option<usize> 
     let rest = &input[end + 1..];
     let mut words = Words(line);
     let command = words.next().unwrap_or_default();
-    if let Login::Optional { is_first_request } = requests.session.login {
-        requests.session.login = match command {
-            b"set" if is_login(words.clone(), rest, is_first_request, requests)? => Login::Presumed,
-            b"set" => Login::Settled,
-            _ => Login::Optional { is_first_request: is_first_request && command == b"version" },
-        };
-    }
-    if matches!(requests.session.login, Login::Required | Login::Presumed) {
+    if requests.session.login == Login::Required {
         return Some(end + 1 + log_in(command, words, rest, requests)?);
     }
     let kind = match command {
@@ -190,37 +179,6 @@ pub(crate) fn store_data(
         None => requests.fail(&Error::Invalid(b"bad data chunk"), style),
     }
     Some(len + 2)
-}
-
-/// Whether the words and the data of a `set` are those of a login. `None` if the data is incomplete.
-#[cold]
-fn is_login(
-    mut words: Words<'_>,
-    rest: &[u8],
-    is_first_request: bool,
-    requests: &mut Requests<'_>,
-) -> Option<bool> {
-    let [key, flags, expiry, len, noreply] = [(); 5].map(|()| words.next().unwrap_or_default());
-    let Some(len @ 0..=LOGIN_MAX) = words::data_len(len) else { return Some(false) };
-    let data = rest.get(..len + 2)?.strip_suffix(b"\r\n").unwrap_or_default();
-    let Some(space) = memchr(b' ', data) else { return Some(false) };
-    let password = &data[space + 1..];
-    // An item may begin with the name of a user, so a wrong login must also have the usual form.
-    let has_usual_form = is_first_request && flags == b"0" && expiry == b"0" && noreply.is_empty();
-    Some(match requests.host.recognize(&data[..space], password) {
-        Recognized::Nothing => false,
-        Recognized::OtherUsers => key == LOGIN_KEY && has_usual_form,
-        Recognized::User => key == LOGIN_KEY,
-        Recognized::WrongPassword if key == LOGIN_KEY || (has_usual_form && !password.contains(&b' ')) => {
-            true
-        }
-        Recognized::WrongPassword => {
-            // The right password would have logged in, so the server must record this attempt, although the item is stored.
-            requests.log_in(&data[..space], password, Style::Silent);
-            false
-        }
-        Recognized::Password => true,
-    })
 }
 
 /// Before the login, the only request is a `set` whose data is the user name, a space and the password.

@@ -37,7 +37,7 @@ struct Cli {
 enum Command {
     /// Run one node; `nuthatch server --help` lists the options
     Server(RawArguments),
-    /// Run one node as Redis's image does: with save points, and without protected mode
+    /// Run one node in Redis's place: relative paths start at `dir`, and Redis's append-only file is kept up to date
     RedisServer(RawArguments),
     /// Like `redis-server`, with Valkey's version line
     #[command(hide = true)]

@@ -49,10 +49,11 @@ mod nested;
 mod batch;
 mod block;
 mod execute;
+mod flush_items;
 mod keys;
 mod request;
 mod script;
-mod search;
+pub(crate) mod search;
 mod transaction;
 
 // Running a batch.

@@ -12,4 +12,5 @@ mod memcached;
 mod output;
 mod proxy;
 mod socket;
+mod temporary_indexes;
 mod wire;

@@ -6,6 +6,7 @@ pub(crate) mod append_log;
 pub(crate) mod clock;
 pub(crate) mod cluster_options;
 pub(crate) mod failover;
+pub(crate) mod file_edits;
 pub(crate) mod import;
 pub(crate) mod indexes;
 pub(crate) mod inspect;

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use nuthatch_engine::ForeignIndexes;
 use nuthatch_engine::libraries::{Edit, Policy};
 use nuthatch_engine::{Engine, JsonDialect, LoadError, Wanted};
 use nuthatch_proto::ids::Timestamp;
@@ -41,6 +42,7 @@ use self::handshake::{Handshake, Heard, Introduction, Position, Unwilling};
 use self::stream::{Over, Place};
 use self::transfer::Failed;
 use self::wire::{Broken, Duty, Wire};
+use crate::cluster::metadata::propose::ProposeError;
 use crate::cluster::shard::reign::Threshold;
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
@@ -50,9 +52,12 @@ use crate::ops::libraries::EditError;
 use crate::ops::{failover, import, indexes};
 use crate::state::Node;
 use crate::state::failover::Stage;
+use crate::state::role::left_out::LeftOut;
 use crate::state::role::{Order, Phase, Primary, Standing, Transfer, Wish};
+use crate::storage::load::{SKIP_INDEXES, SKIPPED_INDEXES};
 use crate::sys::clock;
 use crate::sys::data_clock::Offsets;
+use crate::telemetry::log;
 
 /// The pause before the next attempt: at first, and at most.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -97,6 +102,8 @@ enum Ended {
          REPLICAOF NO ONE, or replace them with REPLICAOF host port"
     )]
     OtherHistory,
+    #[error("cannot take the primary's snapshot: {0}; {SKIP_INDEXES}")]
+    ForeignIndexes(ForeignIndexes),
 }
 
 /// An import waits for the shard's in-sync replicas, as clients' writes do. A joining one could overflow the source's buffer.
@@ -160,6 +167,8 @@ impl Ended {
                 | LoadError::Damaged { .. }
                 | LoadError::Checksum => Next::Again,
             },
+            Self::ForeignIndexes(_)
+            | Self::Over(Over::LeftOut(_) | Over::Indexes(ProposeError::Rejected(_))) => Next::Halt,
             Self::Over(Over::Libraries(EditError::Undecided(_)) | Over::Indexes(_)) => Next::Again,
             Self::Over(Over::Stuck(Stuck::Command(_)) | Over::TooLong | Over::Libraries(_)) => Next::Halt,
             Self::Over(Over::Stuck(Stuck::Form(_)) | Over::OtherSlots | Over::Resigned(_)) => Next::Again,
@@ -284,16 +293,28 @@ impl Link {
     fn tell(&self, next: Next, ended: &Ended) {
         let phase = if next == Next::Halt { Phase::Halted } else { Phase::Waiting };
         let trouble = (next != Next::Order).then(|| ended.to_string());
+        let may_name_key = matches!(
+            ended,
+            Ended::Failed(Failed::Data(LoadError::Unknown { .. } | LoadError::Damaged { .. }))
+                | Ended::Over(Over::Stuck(Stuck::Command(_)) | Over::Libraries(_))
+        );
+        let reason = if may_name_key { log::user_data(ended) } else { ended.to_string() };
         match next {
             Next::Order => {}
-            Next::Again => tracing::warn!(reason = %ended, "The link to the primary is down; reconnecting"),
-            Next::Halt if matches!(ended, Ended::OtherHistory | Ended::Unwilling(_)) => {
-                tracing::error!(reason = %ended, "The import stopped")
+            Next::Again => tracing::warn!(%reason, "The link to the primary is down; reconnecting"),
+            Next::Halt
+                if matches!(
+                    ended,
+                    Ended::OtherHistory | Ended::Unwilling(_) | Ended::Over(Over::LeftOut(_))
+                ) =>
+            {
+                tracing::error!(%reason, "The import stopped")
             }
-            Next::Halt => {
-                tracing::error!(reason = %ended, "Replication stopped. Run REPLICAOF to retry; replica-skip-unsupported skips unsupported data \
-         and commands")
-            }
+            Next::Halt => tracing::error!(
+                %reason,
+                "Replication stopped, and INFO replication has the reason. Run REPLICAOF to retry; replica-skip-unsupported \
+                 skips unsupported data and commands"
+            ),
         }
         self.node.role.note(phase, |standing: &mut Standing| {
             if standing.heard.is_some() {
@@ -388,7 +409,7 @@ impl Link {
             (standing.down_since, standing.trouble) = (None, None);
         });
         let over = stream::follow(thread, &mut wire, place);
-        if matches!(over, Err(Over::OtherSlots | Over::Stuck(_))) {
+        if matches!(over, Err(Over::OtherSlots | Over::Stuck(_) | Over::LeftOut(_))) {
             self.place = None;
         }
         Ok(over?)
@@ -417,11 +438,7 @@ fn introduce(
         position: place.map(|place| place.position.clone()),
         failover,
         follows_clock: !node.in_cluster(),
-        slots: if node.in_cluster() && !replication.skip_unsupported {
-            slots_of(&node.engine)
-        } else {
-            Vec::new()
-        },
+        slots: if node.in_cluster() { slots_of(&node.engine) } else { Vec::new() },
     };
     let patience = Duration::from_secs(replication.timeout);
     let (mut handshake, first) = Handshake::begin(&introduction);
@@ -460,7 +477,12 @@ fn resynchronize(
         "Loaded the primary's snapshot"
     );
     node.role.note(Phase::Transfer, |standing| standing.passed_over = loaded.passed_over);
-    indexes::import::note_snapshot(node);
+    match indexes::import::note_snapshot(node) {
+        Ok(()) => {}
+        Err(error) if known_only => tracing::warn!(reason = %error, "{SKIPPED_INDEXES}"),
+        Err(error) => return Err(Ended::ForeignIndexes(error)),
+    }
+    *node.role.left_out.lock() = LeftOut::new(loaded.other_slots);
     // Other shards may import from other servers, so a cluster keeps the libraries that this one lacks.
     let has_edit = node.in_cluster() && !loaded.libraries.is_empty();
     let edits = has_edit.then_some(Edit::Restore(loaded.libraries, Policy::Replace)).into_iter().collect();

@@ -25,7 +25,6 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{AbortHandle, JoinSet};
 
-pub(crate) use self::data::DEFAULT_SAVE_POINTS;
 use self::data::Loading;
 use self::service::Service;
 use crate::admin::shared;
@@ -88,6 +87,9 @@ pub(crate) enum StartError {
         /// What is wrong with it.
         source: io::Error,
     },
+    /// It would store data in a directory that it cannot write.
+    #[error("{0}")]
+    Unwritable(String),
     /// Too few open files are allowed.
     #[error(
         "the limit of open files is too low to accept clients; raise it with `ulimit -n` or systemd's \
@@ -123,13 +125,14 @@ impl Prepared {
     pub(crate) fn new(config: Config) -> Result<Self, StartError> {
         let settings = config.settings();
         log::set_format(settings.log_format);
+        log::hide_user_data(settings.hides_user_data);
         if let Some(path) = &settings.logfile {
             let failed = |source| StartError::File { option: "logfile", path: path.clone(), source };
             log::start(settings.loglevel, Some(path)).map_err(failed)?;
         } else {
             log::start(settings.loglevel, None)?;
         }
-        data::warn_if_unwritable(&settings);
+        data::check_writable(&settings)?;
         huge_pages::set(settings.disable_thp);
         let tls = Arc::new(Tls::default());
         tls.install(tls::Context::load(&settings.tls).map_err(StartError::Tls)?);
@@ -361,8 +364,7 @@ async fn serve(
     if let Some(handle) = &node.cluster {
         let (pubsub, views) = (Arc::clone(&node.pubsub), handle.subscribe());
         tasks.spawn(async move { upkeep::sweep_shard_channels(&pubsub, views).await }.boxed());
-        let (users, cluster) = (Arc::clone(&node.users), handle.clone());
-        tasks.spawn(async move { upkeep::pin_users(&users, &cluster).await }.boxed());
+        tasks.spawn(crate::ops::file_edits::run(Arc::clone(node), handle.clone()).boxed());
         for tls in [false, true] {
             tasks.spawn(crate::ops::sentinel::publish_events(Arc::clone(node), tls).boxed());
         }
@@ -423,9 +425,6 @@ fn announce(config: &Config) {
     config.without_effect().into_iter().for_each(log::no_effect);
     for problem in config.warnings() {
         tracing::warn!(%problem, "Part of the configuration does not apply");
-    }
-    for command in &config.declared().unknown_renames {
-        tracing::warn!(%command, "Ignoring rename-command for an unknown command");
     }
     if settings.memcached.is_enabled() && !settings.proxy.only && !settings.evicts {
         tracing::warn!(

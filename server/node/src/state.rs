@@ -25,7 +25,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
+use nuthatch_config::Compatibility;
 use nuthatch_config::Config;
+use nuthatch_engine::RdbVersion;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, First};
 use nuthatch_lua::Scripts;
@@ -33,6 +35,7 @@ use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::Position;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::sync::watch;
 
 use self::libraries::LibraryStore;
@@ -103,6 +106,8 @@ pub(crate) struct Node {
     pub(crate) shared: shared::SharedConfig,
     /// Those of `FT.AGGREGATE`.
     pub(crate) cursors: search::OpenCursors,
+    /// Notified about once a second while a search index is `TEMPORARY`.
+    pub(crate) temporary_indexes: Notify,
     /// The code of the function libraries.
     pub(crate) libraries: Mutex<LibraryStore>,
     /// The address of [`LibraryStore::records`].
@@ -180,6 +185,7 @@ impl Node {
             scripts: Scripts::default(),
             shared: shared::SharedConfig::default(),
             cursors: search::OpenCursors::default(),
+            temporary_indexes: Notify::new(),
             libraries: Mutex::default(),
             library_records: 0.into(),
             listening: Listening::default(),
@@ -249,9 +255,13 @@ impl Node {
 
     /// What belongs in a snapshot taken now.
     pub(crate) fn snapshot_contents(&self, position: Option<Position>) -> Contents {
+        // Redis 7.0 cannot read the form of streams that keeps the consumers' `inactive` times.
+        let keeps_all = position.is_some() && self.config.settings().compatibility != Compatibility::Redis70;
+        let version = if keeps_all { RdbVersion::Current } else { RdbVersion::Oldest };
         let Some(view) = self.cluster.as_ref().map(MetadataHandle::view) else {
             return Contents {
                 position,
+                version,
                 clock: self.effects.clock.reading(),
                 stream: self.effects.stream_position(),
                 libraries: self.libraries(),
@@ -262,6 +272,7 @@ impl Node {
         let hidden = Slot::all().map(|slot| !view.shows(slot)).collect();
         let served = Slot::all().filter(|&slot| view.served.has(slot) && self.engine.serves(slot));
         Contents {
+            version,
             checkpoints: position.as_ref().and_then(|_| self.effects.log.save_checkpoints()),
             position,
             clock: self.effects.clock.reading(),

@@ -1,5 +1,9 @@
 //! How an index reads keys, and what it takes from one.
 
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::mem;
+
+use foldhash::fast::FixedState;
 use nuthatch_proto::slot::Slot;
 
 use crate::schema::{Field, KeyType, Kind, Options, Schema};
@@ -11,8 +15,8 @@ use crate::words::parse_number;
 /// The expiry time of what does not expire.
 pub const NEVER: u64 = u64::MAX;
 
-/// The most bytes that an index takes from one document, apart from a hash's vectors. It is indexed under its slot's lock.
-pub(crate) const DOCUMENT_MAX: usize = 4 << 20;
+/// The most bytes that an index takes from one document without reserving memory, apart from a hash's vectors.
+pub(crate) const UNRESERVED_BYTES_MAX: usize = 4 << 20;
 
 /// A value in a document.
 #[derive(Debug, Clone, Copy)]
@@ -109,10 +113,46 @@ pub(crate) enum Cell {
     Vectors(Vec<f64>),
 }
 
-/// A cell for each field. `None` if a value does not fit its field, which keeps the whole document out of the index.
-pub(crate) fn extract(schema: &Schema, document: &dyn Document) -> Option<Vec<Cell>> {
-    let mut capacity = DOCUMENT_MAX;
-    schema.fields.iter().map(|field| extract_field(field, document, &mut capacity)).collect()
+/// At least the capacity that [`extract`] needs.
+pub(crate) fn extracted_bytes(schema: &Schema, document: &dyn Document) -> usize {
+    let mut bytes = 0;
+    for field in &schema.fields {
+        document.items(&field.identifier, &mut |item| bytes += size(item));
+    }
+    bytes
+}
+
+/// Changes with anything in the document that an index reads, apart from its expiry time.
+pub(crate) fn fingerprint(schema: &Schema, document: &dyn Document, hasher: &FixedState) -> u64 {
+    let mut hasher = hasher.build_hasher();
+    document.field_expiry().hash(&mut hasher);
+    for (number, field) in schema.fields.iter().enumerate() {
+        document.items(&field.identifier, &mut |item| {
+            (number, mem::discriminant(&item)).hash(&mut hasher);
+            match item {
+                Item::Bytes(text) | Item::String(text) => text.hash(&mut hasher),
+                Item::Number(number) => number.to_bits().hash(&mut hasher),
+                Item::Bool(value) => value.hash(&mut hasher),
+                Item::Array | Item::Null | Item::Other => {}
+            }
+        });
+    }
+    hasher.finish()
+}
+
+fn size(item: Item<'_>) -> usize {
+    8 + if let Item::Bytes(text) | Item::String(text) = item { text.len() } else { 0 }
+}
+
+/// A cell for each field. `None` if a value does not fit its field, which keeps the whole document out of the index, or if
+/// `capacity` runs out, which leaves it at 0.
+pub(crate) fn extract(schema: &Schema, document: &dyn Document, capacity: &mut usize) -> Option<Vec<Cell>> {
+    schema.fields.iter().map(|field| extract_field(field, document, capacity)).collect()
+}
+
+fn take(capacity: &mut usize, item: Item<'_>) -> bool {
+    *capacity = capacity.saturating_sub(size(item));
+    *capacity > 0
 }
 
 pub(crate) fn extract_field(field: &Field, document: &dyn Document, capacity: &mut usize) -> Option<Cell> {
@@ -134,8 +174,9 @@ pub(crate) fn extract_field(field: &Field, document: &dyn Document, capacity: &m
 }
 
 fn add(kind: &Kind, item: Item<'_>, cell: &mut Cell, capacity: &mut usize) -> Option<()> {
-    let size = if let Item::Bytes(text) | Item::String(text) = item { text.len() } else { 0 };
-    *capacity = capacity.checked_sub(size + 8)?;
+    if !take(capacity, item) {
+        return None;
+    }
     match (kind, item, cell) {
         (_, Item::Array | Item::Null, _) => {}
         (_, Item::Bytes(text) | Item::String(text), Cell::Strings(all)) => all.push(text.to_vec()),
@@ -166,10 +207,7 @@ fn extract_vectors(
             is_valid &= elements.len() == arrays * field.dim;
             arrays += 1;
         }
-        Item::Number(number) if *capacity >= 8 => {
-            *capacity -= 8;
-            elements.push(field.element.convert(number));
-        }
+        Item::Number(number) if take(capacity, item) => elements.push(field.element.convert(number)),
         Item::Null if elements.is_empty() => {}
         Item::Number(_) | Item::Null | Item::String(_) | Item::Bool(_) | Item::Other => is_valid = false,
     });

@@ -42,6 +42,8 @@ pub struct Index {
     /// A bit for each part that needs a refresh. It changes under the lock of the part's marks.
     dirty: AtomicU64,
     is_dropped: AtomicBool,
+    /// Counted only for a temporary index.
+    queries: AtomicUsize,
     /// The memory of all indexes of the database.
     account: Arc<AtomicUsize>,
 }
@@ -110,13 +112,25 @@ impl Index {
             }),
         };
         let parts = (0..PARTS).map(shared).collect();
-        Self { schema, parts, dirty: u64::MAX.into(), is_dropped: false.into(), account }
+        Self { schema, parts, dirty: u64::MAX.into(), is_dropped: false.into(), queries: 0.into(), account }
     }
 
     /// Its definition.
     #[inline]
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
+    }
+
+    /// A count that rises with every change to its keys, and for a temporary index with every query.
+    pub fn uses(&self) -> usize {
+        let marks: u64 = self.parts.iter().map(|part| part.marked.load(Relaxed)).sum();
+        self.queries.load(Relaxed).wrapping_add(marks as usize)
+    }
+
+    pub(crate) fn note_query(&self) {
+        if self.schema.idle_timeout().is_some() {
+            self.queries.fetch_add(1, Relaxed);
+        }
     }
 
     /// Notes a change to a key. The caller holds the slot's lock.
@@ -198,6 +212,32 @@ impl Index {
             }?;
         }
         Ok(())
+    }
+
+    /// Like [`Self::read`], but first indexes the documents that need a query's memory.
+    pub(crate) fn read_whole(
+        &self,
+        number: usize,
+        store: &dyn Store,
+        timer: &Timer<'_>,
+    ) -> Result<(RwLockReadGuard<'_, State>, u64), Halt> {
+        loop {
+            let (state, marks) = self.read(number)?;
+            let Some(key) = state.part.next_deferred(store) else { return Ok((state, marks)) };
+            drop(state);
+            let mut state = self.parts[number].state.try_write_for(LOCK_TIMEOUT).ok_or(Halt::Yield)?;
+            self.check_live()?;
+            let mut outcome = None;
+            store.read(self.schema.key_type(), &key, NOTHING_EXPIRED, &mut |document| {
+                outcome = Some(state.part.put_deferred(&self.schema, &key, document, timer));
+            })?;
+            match outcome {
+                Some(outcome) => outcome?,
+                None => state.part.remove(&self.schema, &key),
+            }
+            self.book(&mut state);
+            timer.check()?;
+        }
     }
 
     /// A part's rows, and the number of marks that they reflect.

@@ -28,6 +28,8 @@ pub struct Summary {
     vector_bytes: usize,
     /// Of the shard that has read the fewest.
     unread_slots: usize,
+    /// The sum of [`Index::uses`].
+    pub uses: usize,
 }
 
 /// Counts one shard's rows.
@@ -41,7 +43,8 @@ pub struct Survey {
 impl Survey {
     /// Begins at the first part.
     pub fn new(index: Arc<Index>) -> Self {
-        Self { version: index.version(), index, part: 0, summary: Summary::default() }
+        let summary = Summary { uses: index.uses(), ..Summary::default() };
+        Self { version: index.version(), index, part: 0, summary }
     }
 
     /// Goes on until all parts are counted.
@@ -56,8 +59,9 @@ impl Survey {
             let (state, _) = self.index.read(self.part)?;
             let (summary, now) = (&mut self.summary, store.now());
             for row in state.part.rows.iter().filter(|row| row.expiry > now && store.is_open(row.slot)) {
-                summary.documents += usize::from(row.is_valid);
-                summary.failures += usize::from(!row.is_valid);
+                let is_document = row.is_valid || state.part.deferred.contains(&row.key);
+                summary.documents += usize::from(is_document);
+                summary.failures += usize::from(!is_document);
             }
             summary.bytes += state.part.bytes();
             summary.vector_bytes += state.part.vector_bytes();
@@ -72,7 +76,8 @@ impl Survey {
 impl Summary {
     /// Its counts, as 8 bytes each in little-endian order.
     pub fn encode(self) -> Vec<u8> {
-        let counts = [self.documents, self.failures, self.bytes, self.vector_bytes, self.unread_slots];
+        let counts =
+            [self.documents, self.failures, self.bytes, self.vector_bytes, self.unread_slots, self.uses];
         counts.into_iter().flat_map(|count| (count as u64).to_le_bytes()).collect()
     }
 
@@ -85,6 +90,8 @@ impl Summary {
                 *sum = sum.saturating_add(decoder.count().ok_or(Error::Mismatch)?);
             }
             all.unread_slots = all.unread_slots.max(decoder.count().ok_or(Error::Mismatch)?);
+            // Absent below cluster version 9, where no index is temporary.
+            all.uses = all.uses.wrapping_add(decoder.count().unwrap_or(0));
         }
         Ok(all)
     }

@@ -11,6 +11,7 @@ mod walks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
+use std::ops::Range;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -21,9 +22,11 @@ use self::numbers::Numbers;
 use self::vectors::Vectors;
 pub(crate) use self::walks::Walk;
 use self::walks::Walks;
-use crate::document::{self, Cell, DOCUMENT_MAX, Document, NEVER};
+use crate::document::{self, Cell, Document, NEVER, Store, UNRESERVED_BYTES_MAX};
+use crate::error::{Error, invalid, quote};
 use crate::schema::{FIELDS_MAX, Field, KeyType, Kind, Options, Schema};
 use crate::text;
+use crate::timer::Timer;
 use crate::value::Value;
 
 /// Stands between the terms of two values of a text field.
@@ -31,10 +34,16 @@ pub(crate) const GAP: u32 = u32::MAX;
 
 /// A header in [`Row::terms`] has a field's number above a count of so many bits.
 const COUNT_BITS: u32 = 22;
-const _: () = assert!(DOCUMENT_MAX <= 1 << COUNT_BITS && FIELDS_MAX <= 1 << (32 - COUNT_BITS));
+const _: () = assert!(FIELDS_MAX <= 1 << (32 - COUNT_BITS));
 
-/// The most different terms of one document. Each new one takes about 100 bytes.
-const TERMS_MAX: usize = 1 << 16;
+/// The count in a header that is followed by the real one.
+const LONG: u32 = (1 << COUNT_BITS) - 1;
+
+/// The most different terms that an index takes from one document without reserving memory.
+const UNRESERVED_TERMS_MAX: usize = 1 << 16;
+
+/// About the memory of each new term.
+const TERM_BYTES: usize = 100;
 
 /// Queries copy a longer tag or key only from its document, after they have asked for the memory.
 pub(crate) const TEXT_MAX: usize = 256;
@@ -64,6 +73,10 @@ pub(crate) struct Part {
     pub(crate) columns: Vec<Column>,
     /// The rows that have a field with an expiry time. From the earliest on, only the key says what they match.
     pub(crate) field_expiry: BTreeMap<u32, u64>,
+    /// The keys whose rows have no values yet. They need a memory reservation, so the next query indexes them.
+    pub(crate) deferred: BTreeSet<Box<[u8]>>,
+    /// Of the keys that were deferred, so that a write to another field does not index them again.
+    fingerprints: BTreeMap<Box<[u8]>, u64>,
     /// The sum of [`Row::length`].
     pub(crate) length: f64,
     /// The memory that the rows point to.
@@ -78,10 +91,10 @@ impl Row {
     pub(crate) fn sections(&self) -> impl Iterator<Item = (usize, &[u32])> {
         let mut rest = &self.terms[..];
         std::iter::from_fn(move || {
-            let (header, after) = rest.split_first()?;
-            let terms;
-            (terms, rest) = after.split_at(count(*header));
-            Some(((header >> COUNT_BITS) as usize, terms))
+            let (field, range) = section(rest)?;
+            let terms = &rest[range.clone()];
+            rest = &rest[range.end..];
+            Some((field, terms))
         })
     }
 
@@ -111,6 +124,8 @@ impl Part {
             by_key: HashTable::new(),
             columns: schema.fields.iter().map(column).collect(),
             field_expiry: BTreeMap::new(),
+            deferred: BTreeSet::new(),
+            fingerprints: BTreeMap::new(),
             length: 0.0,
             row_bytes: 0,
             hasher,
@@ -122,12 +137,69 @@ impl Part {
         self.by_key.find(self.hasher.hash_one(key), |&row| *self.rows[row as usize].key == *key).copied()
     }
 
-    /// Makes the key's row show this document.
+    /// Makes the key's row show this document, or defers that.
     pub(crate) fn put(&mut self, schema: &Schema, key: &[u8], document: &dyn Document) {
+        if let Some(&known) = self.fingerprints.get(key)
+            && known == document::fingerprint(schema, document, &self.hasher)
+            && !document.has_exceeded_work()
+            && let Some(row) = self.find(key)
+        {
+            self.rows[row as usize].expiry = document.expiry();
+            return;
+        }
+        let mut capacity = UNRESERVED_BYTES_MAX;
+        let cells = document::extract(schema, document, &mut capacity);
+        let has_many_terms =
+            |cells: &Vec<Cell>| has_more_terms(schema, cells, &self.hasher, UNRESERVED_TERMS_MAX);
+        if cells.as_ref().map_or(capacity == 0 || document.has_exceeded_work(), has_many_terms) {
+            self.put_cells(schema, key, document, None);
+            self.deferred.insert(key.into());
+        } else {
+            self.put_cells(schema, key, document, cells);
+        }
+    }
+
+    /// Makes the key's row show a document of any size, with the memory of a query.
+    pub(crate) fn put_deferred(
+        &mut self,
+        schema: &Schema,
+        key: &[u8],
+        document: &dyn Document,
+        timer: &Timer<'_>,
+    ) -> Result<(), Error> {
+        // A copy of the text, and the numbers of its terms.
+        let bytes = 4 * document::extracted_bytes(schema, document);
+        let reserve = |terms| timer.reserve(bytes + terms * TERM_BYTES).then_some(()).ok_or(Error::NoMemory);
+        let mut terms = UNRESERVED_TERMS_MAX;
+        reserve(terms)?;
+        let cells = document::extract(schema, document, &mut { usize::MAX });
+        if document.has_exceeded_work() {
+            return invalid(format!(
+                "The index's JSON paths exceed the work limit in the key {}",
+                quote(key)
+            ));
+        }
+        while cells.as_ref().is_some_and(|cells| has_more_terms(schema, cells, &self.hasher, terms)) {
+            terms *= 2;
+            reserve(terms)?;
+        }
+        self.put_cells(schema, key, document, cells);
+        self.fingerprints.insert(key.into(), document::fingerprint(schema, document, &self.hasher));
+        Ok(())
+    }
+
+    /// A deferred key that a query could find.
+    pub(crate) fn next_deferred(&self, store: &dyn Store) -> Option<Box<[u8]>> {
+        let is_visible = |row: &Row| row.expiry > store.now() && store.is_open(row.slot);
+        self.deferred
+            .iter()
+            .find(|key| self.find(key).is_some_and(|row| is_visible(&self.rows[row as usize])))
+            .cloned()
+    }
+
+    fn put_cells(&mut self, schema: &Schema, key: &[u8], document: &dyn Document, cells: Option<Vec<Cell>>) {
         self.remove_row(schema, key, true);
         let number = self.rows.len() as u32;
-        let cells = document::extract(schema, document)
-            .filter(|cells| !has_too_many_terms(schema, cells, &self.hasher));
         let mut terms = Vec::new();
         let mut spelled = 0;
         let mut section = 1_u32;
@@ -139,7 +211,11 @@ impl Part {
                     add_terms(schema, &schema.fields[field], values, &mut terms, |term| {
                         dictionary.add(term, number)
                     });
-                    terms[header] |= (terms.len() - header - 1) as u32;
+                    let count = (terms.len() - header - 1) as u32;
+                    terms[header] |= count.min(LONG);
+                    if count >= LONG {
+                        terms.insert(header + 1, count);
+                    }
                     let Field { kind, identifier, .. } = &schema.fields[field];
                     if let (Kind::Tag { .. }, &[term], [text]) = (kind, &terms[header + 1..], &values[..])
                         && text.len() <= TEXT_MAX
@@ -220,6 +296,8 @@ impl Part {
             }
         }
         self.field_expiry.remove(&number);
+        self.deferred.remove(key);
+        self.fingerprints.remove(key);
         if let Some(moved) = rows.get(number as usize) {
             for (field, terms) in moved.sections() {
                 if let Column::Terms(dictionary) = &mut columns[field] {
@@ -278,29 +356,35 @@ impl Part {
     }
 }
 
-fn count(header: u32) -> usize {
-    (header & ((1 << COUNT_BITS) - 1)) as usize
+/// The field of the first section of [`Row::terms`], and where its terms are.
+#[inline]
+fn section(words: &[u32]) -> Option<(usize, Range<usize>)> {
+    let header = *words.first()?;
+    let count = header & LONG;
+    let terms = if count == LONG { 2..2 + words[1] as usize } else { 1..1 + count as usize };
+    Some(((header >> COUNT_BITS) as usize, terms))
 }
 
-fn has_too_many_terms(schema: &Schema, cells: &[Cell], hasher: &FixedState) -> bool {
+/// Whether the cells have more than `max` different terms.
+fn has_more_terms(schema: &Schema, cells: &[Cell], hasher: &FixedState, max: usize) -> bool {
     let strings = schema.fields.iter().zip(cells).filter_map(|(field, cell)| match cell {
         Cell::Strings(values) => Some((field, values)),
         Cell::Words(_) | Cell::Vectors(_) => None,
     });
     let bytes: usize = strings.clone().flat_map(|(_, values)| values).map(|value| value.len() + 1).sum();
-    if bytes <= TERMS_MAX {
+    if bytes <= max {
         return false;
     }
     let mut seen = BTreeSet::new();
     for (field, values) in strings {
         add_terms(schema, field, values, &mut Vec::new(), |term| {
-            if seen.len() <= TERMS_MAX {
+            if seen.len() <= max {
                 seen.insert(hasher.hash_one((&field.name, term)));
             }
             0
         });
     }
-    seen.len() > TERMS_MAX
+    seen.len() > max
 }
 
 fn add_terms(
@@ -336,11 +420,11 @@ fn add_terms(
 fn renumber(rows: &mut [Row], field: usize, numbers: &[u32]) {
     for row in rows {
         let mut rest = &mut row.terms[..];
-        while let Some((&mut header, after)) = rest.split_first_mut() {
-            let terms;
-            (terms, rest) = after.split_at_mut(count(header));
-            if (header >> COUNT_BITS) as usize == field {
-                for term in terms.iter_mut().filter(|term| **term != GAP) {
+        while let Some((own, range)) = section(rest) {
+            let words;
+            (words, rest) = rest.split_at_mut(range.end);
+            if own == field {
+                for term in words[range].iter_mut().filter(|term| **term != GAP) {
                     *term = numbers[*term as usize];
                 }
             }

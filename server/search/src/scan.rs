@@ -121,6 +121,7 @@ impl Scan {
 
     /// With `slots`, no slot of the store may open while the scan lasts. Without, none may close either.
     pub fn of_round(index: Arc<Index>, request: Arc<Request>, round: Round, slots: Option<SlotSet>) -> Self {
+        index.note_query();
         let has_words = round.keys().is_none() && request.query.leaves.iter().any(|leaf| leaf.is_text);
         let mut wanted = Vec::new();
         if let Round::Fetch(keys) = &round {
@@ -219,7 +220,7 @@ impl Scan {
         let index = Arc::clone(&self.index);
         let request = Arc::clone(self.request());
         index.catch_up(self.part, &self.version, store, timer)?;
-        let (state, marks) = index.read(self.part)?;
+        let (state, marks) = index.read_whole(self.part, store, timer)?;
         let before = timer.spent();
         let matcher = Matcher::new(&request.query, &state.part, timer);
         let preparation = timer.spent() - before;

@@ -1,5 +1,7 @@
 //! An index's definition: the arguments of `FT.CREATE`.
 
+use std::time::Duration;
+
 use bitflags::bitflags;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::args::OwnedArgs;
@@ -66,6 +68,7 @@ pub struct Schema {
     prefixes: Vec<Vec<u8>>,
     /// The positions of the option `SKIPINITIALSCAN` among the arguments.
     skip_options: Vec<usize>,
+    idle_timeout: Option<Duration>,
     pub(crate) score: f64,
     pub(crate) stopwords: Stopwords,
     pub(crate) fields: Vec<Field>,
@@ -91,27 +94,18 @@ impl Schema {
             key_type: KeyType::Hash,
             prefixes: Vec::new(),
             skip_options: Vec::new(),
+            idle_timeout: None,
             score: 1.0,
             stopwords: Stopwords::English,
             fields: Vec::new(),
         };
-        let mut temporary_options = Vec::new();
         while !words.accept("SCHEMA") {
             let Some(option) = words.keyword() else { return invalid("No schema found") };
             if option == "SKIPINITIALSCAN" {
                 schema.skip_options.push(args.len() - words.0.len() - 1);
-            } else if option == "TEMPORARY" {
-                words.number::<u64>(&option)?;
-                let end = args.len() - words.0.len();
-                temporary_options.extend(end - 2..end);
             } else {
                 schema.parse_option(&option, &mut words)?;
             }
-        }
-        // No index expires here, and earlier releases could not read the option in a stored definition.
-        if !temporary_options.is_empty() {
-            let kept = args.iter().enumerate().filter(|(at, _)| temporary_options.binary_search(at).is_err());
-            return Self::parse(OwnedArgs::from_iter(kept.map(|(_, word)| word)).as_args());
         }
         if schema.prefixes.is_empty() {
             schema.prefixes.push(Vec::new());
@@ -147,6 +141,10 @@ impl Schema {
                 self.stopwords = Stopwords::Custom(list);
             }
             "LANGUAGE" => check_language(words.value(option)?)?,
+            "TEMPORARY" => match words.number(option)? {
+                0 => return invalid("TEMPORARY needs at least 1 second"),
+                seconds => self.idle_timeout = Some(Duration::from_secs(seconds)),
+            },
             // These save memory or time in Redis.
             "NOOFFSETS" | "NOHL" | "NOFIELDS" | "NOFREQS" | "MAXTEXTFIELDS" => {}
             _ => {
@@ -170,6 +168,11 @@ impl Schema {
     /// What followed `FT.CREATE`.
     pub(crate) fn arguments(&self) -> OwnedArgs {
         decode(VERSION, &self.encoded).unwrap_or_default()
+    }
+
+    /// `TEMPORARY`: the index and its documents are deleted when it was not used for so long.
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        self.idle_timeout
     }
 
     /// Whether it has `SKIPINITIALSCAN`. Every node still derives the index from all its keys.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use nuthatch_proto::slot::Slot;
 
+use crate::document::UNRESERVED_BYTES_MAX;
 use crate::document::{self, Store};
 use crate::schema::Schema;
 use crate::timer::Halt;
@@ -42,7 +43,8 @@ impl Sweep {
                 (slot, self.cursor),
                 store.now(),
                 &mut |key, document| {
-                    if document::extract(&self.schema, document).is_some() {
+                    let mut capacity = UNRESERVED_BYTES_MAX;
+                    if document::extract(&self.schema, document, &mut capacity).is_some() || capacity == 0 {
                         keys.push(key.to_vec());
                     }
                 },

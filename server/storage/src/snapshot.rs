@@ -65,13 +65,6 @@ impl<W: Write> SnapshotWriter<W> {
         Ok(Self { rdb, has_fields: position.is_some(), batch: Batch::default(), buffered: 0 })
     }
 
-    /// Starts a plain file for Valkey 9.
-    pub fn for_valkey(out: W, outline: &Outline, fields: &[(&str, &str)]) -> io::Result<Self> {
-        let mut rdb = RdbWriter::for_valkey(out, outline, fields)?;
-        rdb.put_libraries(&outline.libraries)?;
-        Ok(Self { rdb, has_fields: false, batch: Batch::default(), buffered: 0 })
-    }
-
     /// Adds keys of a database. Hidden keys are only loaded by a cluster node, and are left out of a plain file.
     pub fn put(&mut self, db: usize, keys: &[u8], hidden: bool) -> io::Result<()> {
         if keys.len() >= BLOCK_LEN {

@@ -4,7 +4,7 @@ use std::thread;
 
 use nuthatch_harness::{Server, eventually};
 
-use super::{SERVER, all_and_nothing};
+use super::{SERVER, all_and_nothing, blank, join};
 
 /// The slot of `a`.
 pub(super) const SLOT: u16 = 15_495;
@@ -219,7 +219,8 @@ fn of_two_copies_only_one_is_drained() {
 #[test]
 fn clients_have_no_more_memory_while_slots_come() {
     simulate!();
-    let [mut source, target] = all_and_nothing();
+    // With save points, the buffers of a temporary append log would count too.
+    let [mut source, target] = join(blank(&["--save", ""]));
     source.ok(&format!("CLUSTER SETSLOT 3300 NODE {}", target.id()));
     let used = || target.number("used_memory");
     let before = used();

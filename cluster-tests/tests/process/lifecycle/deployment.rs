@@ -111,6 +111,8 @@ impl Deployment {
         let mut options =
             vec![("io-threads", "3"), ("repl-diskless-sync-delay", "0"), ("unixsocket", "socket")];
         options.extend([("enable-debug-command", "yes"), ("stream-idmp-duration", "86400")]);
+        // The model knows no expiry, and the machines' clocks are days apart.
+        options.push(("clock-forward-jump", "correction"));
         options.extend(self.persistence());
         let has_preset = self.has(Sharded) && self.has(Full);
         // In real time, a busy machine must cause no failover or timeout that the step does not expect.

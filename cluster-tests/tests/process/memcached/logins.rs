@@ -9,38 +9,23 @@ use super::{cluster, connect, set, sidecar, socket, start};
 const USER: [&str; 2] = ["ACL SETUSER cache on >secret ~* +@all db=1", "RPUSH jobs a"];
 
 #[test]
-fn a_login_counts_on_a_port_that_needs_none() {
+fn a_set_is_a_write_on_a_port_that_needs_no_login() {
     simulate!();
     let server = start(Kind::Standalone, "");
-    assert_eq!(set(&mut connect(&server), "auth", "Bearer token"), "STORED");
-    assert_eq!(server.run("DEL auth"), "1");
     server.run_all(&USER);
-    server.connect().run_words(&["CONFIG", "SET", "user-database", "cache 1"]);
-    for key in ["auth", "any"] {
-        let client = &mut connect(&server);
-        client.talk(&[("get k", "END")]);
-        assert_eq!(set(client, key, "cache secret"), "STORED");
-        client.talk(&[("flush_all", "OK")]);
+    for (key, value) in [("auth", "default profile"), ("right", "cache secret"), ("wrong", "cache hit")] {
+        assert_eq!(set(&mut connect(&server), key, value), "STORED");
+        assert_eq!(server.run(&format!("EXISTS {key}")), "1");
     }
-    for (key, login) in [("any", "cache wrong"), ("auth", "cahce secret")] {
-        let client = &mut connect(&server);
-        assert_eq!(set(client, key, login), "CLIENT_ERROR authentication failure");
-        assert_eq!(client.try_say("flush_all"), None);
-    }
+    assert_eq!(server.number("acl_access_denied_auth"), 0);
+
+    // A client whose binary login fails does not go on as the default user.
     let sasl = [&[0x80, 0x21, 0, 5][..], &[0; 7], &[13], &[0; 12], b"PLAIN\0cache\0x"].concat();
     let flush = [&[0x80, 0x08][..], &[0; 22]].concat();
     let mut binary = socket(&server, "memcached-port");
     binary.write_all(&[sasl, flush].concat()).unwrap();
     binary.read_to_end(&mut Vec::new()).unwrap();
-    assert_eq!([server.run("DBSIZE"), server.run("LLEN jobs")], ["1", "1"]);
-
-    let client = &mut connect(&server);
-    assert_eq!(set(client, "first", "cache all the pages"), "STORED");
-    assert_eq!(set(client, "later", "cache hit"), "STORED");
-    connect(&server).talk(&[("set timed 0 99 9\r\ncache hit", "STORED")]);
-    assert_eq!(server.run("EXISTS first later timed"), "3");
-    // The right password would have made a login of `first` and `timed`.
-    assert_eq!(server.number("acl_access_denied_auth"), 3 + 2);
+    assert_eq!(server.run("DBSIZE"), "4");
 }
 
 #[test]
@@ -49,7 +34,7 @@ fn a_server_without_passwords_goes_on_after_a_binary_login() {
     let server = start(Kind::Standalone, "");
     let sasl = [&[0x80, 0x21, 0, 5][..], &[0; 7], &[13], &[0; 12], b"PLAIN\0cache\0x"].concat();
     let [flush, quit] = [0x08, 0x07].map(|opcode| [&[0x80, opcode][..], &[0; 22]].concat());
-    server.ok("SET k v");
+    assert_eq!(set(&mut connect(&server), "k", "v"), "STORED");
     let mut binary = socket(&server, "memcached-port");
     binary.write_all(&[sasl, flush, quit].concat()).unwrap();
     let mut replies = Vec::new();
@@ -73,12 +58,4 @@ fn a_node_without_memcached_user_takes_that_of_the_members() {
             replies.starts_with("EN\r\nCLIENT_ERROR No permissions")
         });
     }
-}
-
-#[test]
-fn a_sidecar_refuses_the_login_of_a_user_that_it_does_not_know() {
-    simulate!();
-    let nodes = cluster(1, 0, "");
-    let entry = sidecar(&nodes[0], "");
-    assert_eq!(set(&mut connect(&entry), "auth", "app secret"), "CLIENT_ERROR authentication failure");
 }

@@ -44,12 +44,11 @@ fn a_sidecar_gives_misses_until_it_has_joined() {
     let worker = &mut connect(&entry);
     worker.send_line("delete a noreply");
     assert_reset(worker);
-    let unchecked = &mut connect(&entry);
-    assert_eq!(set(unchecked, "auth", "app secret"), "STORED");
+    // Until the node knows its users, it cannot tell a login from an item.
+    assert!(set(&mut connect(&entry), "auth", "app secret").starts_with("SERVER_ERROR LOADING"));
 
     nodes[0].restart();
     eventually("the same connection is served", || set(client, "a", "x") == "STORED");
-    assert_eq!(unchecked.try_say("flush_all"), None);
 }
 
 #[test]

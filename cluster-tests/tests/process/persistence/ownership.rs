@@ -78,7 +78,7 @@ fn an_unmarked_log_belongs_to_the_first_server_that_loads_it() {
     simulate!();
     let dir = TempDir::new().unwrap();
     copy_directory(UNMARKED_LOG, &dir.path().join("appendonlydir"));
-    start_in(dir.path(), "--dbfilename cache.rdb").ok("SAVE");
+    start_in(dir.path(), "--dbfilename cache.rdb --preset cache").ok("SAVE");
     for name in ["shop", "appendonly", "forum", "shop"] {
         let server = start_in(dir.path(), &format!("--appendonly yes --appendfilename {name}.aof"));
         assert_eq!(server.run("DBSIZE") != "0", name == "shop", "{name}");
@@ -91,10 +91,10 @@ fn two_running_servers_never_write_one_file() {
     let dir = TempDir::new().unwrap();
     let (dir, pidfile) = (dir.path(), dir.path().join("pid"));
     let mut first = start_in(dir, &format!("--save 900 1 --pidfile {}", pidfile.display()));
-    for options in ["--save 900 1", "--appendonly yes"] {
+    for options in ["", "--appendonly yes"] {
         assert_refused(dir, options, "its own `dbfilename`");
     }
-    let mut second = start_in(dir, &format!("--pidfile {}", pidfile.display()));
+    let mut second = start_in(dir, &format!("--preset cache --pidfile {}", pidfile.display()));
     assert_eq!(second.error("SAVE"), "ERR");
     assert!(second.connect().query("CONFIG SET save \"900 1\"").contains("its own `dbfilename`"));
     second.stop();
@@ -130,7 +130,7 @@ fn another_spelling_of_dir_keeps_the_log_in_place() {
     symlink(".", server.dir().join("alias")).unwrap();
     server.ok(&format!("CONFIG SET dir {}/alias", server.dir().display()));
     super::await_rewrite(&server);
-    assert_eq!(server.files(), ["alias", "appendonlydir", "log"]);
+    assert_eq!(server.files(), ["alias", "appendonlydir", "dump.rdb.nuthatch-lock", "log"]);
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn it_serves_as_any_proxy_port_and_is_hidden_from_cluster_clients() {
     let script = run(other, "SCRIPT LOAD \"return 7\"");
     let entry = sidecar(&nodes, &[]);
     let client = &mut entry.connect_proxy();
-    assert_eq!(run(client, &format!("MSET a 1 b 2; DBSIZE; EVALSHA {script} 0")), "OK; 2; 7");
+    assert_eq!(run(client, &format!("SET a 1; SET b 2; DBSIZE; EVALSHA {script} 0")), "OK; OK; 2; 7");
     assert!(run(&mut entry.connect_proxy(), "AUTH app pw; GET a; GET b").starts_with("OK; 1; NOPERM"));
     assert!(entry.run("CONFIG GET timeout").contains("900"));
     run_all(client, "CLIENT SETNAME beside; CONFIG SET timeout 800");

@@ -38,7 +38,7 @@ fn a_migration_shows_in_no_reply() {
     let nodes = two_shards(&[]);
     let [mut client, mut worker, mut subscriber] = [(); 3].map(|()| nodes[0].connect_proxy());
     let keys: BTreeSet<_> = (0..300).flat_map(|n| [format!("{{b}}{n}"), format!("key{n}")]).collect();
-    run_all(&mut client, &keys.iter().fold("MSET".to_owned(), |line, key| format!("{line} {key} 1")));
+    run_all(&mut client, &Vec::from_iter(keys.iter().map(|key| format!("SET {key} 1"))).join("; "));
     run_all(&mut subscriber, "SSUBSCRIBE b");
     worker.send_line("BLPOP {b}jobs 0");
     await_blocked(&nodes[0], 1);

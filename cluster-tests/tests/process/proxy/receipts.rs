@@ -73,8 +73,9 @@ fn every_request_runs_once(shape: Shape, lost: Traffic) -> [u64; 3] {
     let options: &[&str] =
         if lost == Traffic::Replication { &["--cluster-failover-timeout", "2000"] } else { &[] };
     let mut network = Network::start(shape, options);
-    let mut observer =
-        network.client("MSET b old c text {a}x 1 {b}x 1 {c}x 1; RPUSH {b}ready 1 2; XADD {b}stream 1 f v");
+    let mut observer = network.client(
+        "MSET b old {b}x 1; MSET c text {c}x 1; SET {a}x 1; RPUSH {b}ready 1 2; XADD {b}stream 1 f v",
+    );
     let mut subscriber = network.client("SUBSCRIBE news");
     let mut watcher = network.client("WATCH {b}watched");
     let mut cache = network.client("HELLO 3; CLIENT TRACKING ON");

@@ -138,7 +138,7 @@ fn changes_meanwhile_are_in_the_snapshot_or_in_the_stream() {
 #[test]
 fn what_was_saved_is_there_after_the_next_start() {
     simulate!();
-    let mut server = start(&[]);
+    let mut server = start(&["--save", ""]);
     server.connect().talk(&[("SET a 1", "+OK"), ("HSET h f v", ":1"), ("SAVE", "+OK"), ("SET b 1", "+OK")]);
     server.signal("TERM");
     assert!(server.process().wait().success());
@@ -149,7 +149,7 @@ fn what_was_saved_is_there_after_the_next_start() {
 #[test]
 fn a_save_that_fails_harms_nothing_and_a_damaged_file_is_not_started_with() {
     simulate!();
-    let mut server = start(&["--dbfilename", "taken"]);
+    let mut server = start(&["--dbfilename", "taken", "--save", ""]);
     std::fs::create_dir_all(server.dir().join("taken/by-something")).expect("a directory");
     server.connect().talk(&[("SET a 1", "+OK"), ("SAVE", "-ERR"), ("GET a", "$1\r\n1")]);
     assert_eq!(server.files(), ["log", "taken"]);

@@ -308,6 +308,8 @@ impl<'a> Query<'a> {
 }
 
 impl<'a> SessionState<'a> {
+    /// In place of a user, for a node's own work (cluster version 9). No user's name has a space.
+    pub const NODE: &'static [u8] = b"the node";
     /// The state of a new connection of this user.
     pub fn of_user(user: &'a [u8]) -> Self {
         Self {

@@ -24,6 +24,7 @@ mod reattach;
 mod recovery;
 mod routes;
 pub mod scan;
+mod waves;
 mod writes;
 
 use std::ops::Deref;
@@ -44,6 +45,7 @@ pub use self::keyed::{Keyed, KeyedKind, Part, Parts, Repeat};
 pub use self::outages::Outages;
 pub use self::reads::{Position, ReadRules};
 pub use self::routes::{FIRST_SLOT, Membership, Routes, sole_shard};
+pub use self::waves::PipelineOrder;
 use super::annotation::MessageId;
 use super::control::SubscriptionKind;
 use super::receipts::Floor;

@@ -95,7 +95,13 @@ mod tests {
         let set = |rules: Option<&str>, expected| {
             let rules = rules.map(str::to_owned);
             vec![TopologyChange::SetUsers {
-                updates: vec![UserUpdate { name: "a".into(), rules, configured: false, expected }],
+                updates: vec![UserUpdate {
+                    name: "a".into(),
+                    rules,
+                    configured: false,
+                    expected,
+                    replaced: Vec::new(),
+                }],
             }]
         };
         let base = decide(&copied(), 1, 1, set(Some("on"), LogIndex(0)));

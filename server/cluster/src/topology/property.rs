@@ -12,6 +12,7 @@ use std::num::NonZeroU16;
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId, ShardId};
 
 pub use self::codec::read::*;
+use super::MemberKeys;
 use super::ports::PortKind;
 use crate::rebalance::Order;
 use crate::standby::pair::Pair;
@@ -63,6 +64,10 @@ pub enum Property {
     /// An option that was set on a proxy port: the proposer's log index, and the value. The index shows a member that skips
     /// topologies that a value was changed and changed back.
     SharedOption(String, Option<(LogIndex, String)>),
+    /// Digests of the values in the members' files that the [`Self::SharedOption`] of that index has replaced (cluster version 9).
+    ReplacedValues(String, LogIndex, Vec<u64>),
+    /// What members prove their membership with, once the first key has been replaced (cluster version 9).
+    MemberKeys(MemberKeys),
     /// A search index: its database, its encoded name, and its encoded definition. It may also be an alias. Refused if it would
     /// replace another, unless it follows a [`Self::SearchCondition`] on that name.
     SearchIndex(usize, String, Option<String>),

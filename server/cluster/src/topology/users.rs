@@ -17,6 +17,9 @@ const RECORD_OVERHEAD: usize = 32;
 /// How many deletions are remembered of users that no known configuration defines.
 const TOMBSTONES_MAX: usize = 256;
 
+/// How many different definitions in the members' files are remembered for one user or option.
+pub const REPLACED_MAX: usize = 16;
+
 /// Records by user name.
 pub type UserRecords = BTreeMap<String, UserRecord>;
 
@@ -31,6 +34,9 @@ pub struct UserRecord {
     pub revision: LogIndex,
     /// The index of its last deletion, by which a node that skips topologies notices that it was created again.
     pub deleted: LogIndex,
+    /// Digests of the definitions in the members' files that it has replaced. Any other that all members have is an edit, and
+    /// replaces it in turn. Empty if they are unknown.
+    pub replaced: Vec<u64>,
 }
 
 /// The new state of one user.
@@ -44,6 +50,8 @@ pub struct UserUpdate {
     pub configured: bool,
     /// The revision that the proposer saw; 0 if there was no record.
     pub expected: LogIndex,
+    /// The new [`UserRecord::replaced`]. Empty if the proposer does not know it.
+    pub replaced: Vec<u64>,
 }
 
 pub(super) fn fit(records: &UserRecords) -> bool {
@@ -64,6 +72,9 @@ impl Topology {
         for update in updates {
             let record = records.entry(update.name.clone()).or_default();
             record.configured |= update.configured;
+            if !update.replaced.is_empty() || record.rules != update.rules {
+                record.replaced = update.replaced.iter().copied().take(REPLACED_MAX).collect();
+            }
             // A tool that sends one command to all nodes at once causes no conflict.
             if record.rules == update.rules && record.revision != LogIndex(0) {
                 continue;
@@ -103,6 +114,7 @@ mod tests {
             rules: rules.map(Into::into),
             configured: false,
             expected: LogIndex(0),
+            replaced: Vec::new(),
         }
     }
 
@@ -147,6 +159,7 @@ mod tests {
             configured: true,
             revision: LogIndex(7),
             deleted: LogIndex(5),
+            replaced: Vec::new(),
         };
         assert_eq!(topology.users()["a"], record);
         assert_eq!(Topology::decode(&topology.encode()).unwrap(), topology);

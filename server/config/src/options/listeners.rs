@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use nuthatch_cluster::forwarding::entry::PipelineOrder;
+
 use super::declare::milliseconds;
 use super::{Kind, PORT, works};
 use crate::{ConfigError, Settings};
@@ -53,11 +55,21 @@ settings! {
         /// connection is closed.
         pub closes_if_uncertain: bool = works("proxy-uncertain", Kind::Word(&["error", "close"]), "error")
             => |word| word == "close";
-        /// Which pipelined requests of a proxy client run in order. `slot`: those of each slot. `strict`: all.
-        pub strict_order: bool = works("proxy-order", Kind::Word(&["slot", "strict"]), "slot")
-            => |word| word == "strict";
-        /// On the proxy port, run a cross-slot transaction without WATCH slot by slot. It is then not atomic.
+        /// Which pipelined requests of a proxy client run in order. `writes`: all, except that neighbouring reads run
+        /// concurrently. `slot`: those of each slot, which is faster. `strict`: all. The Memcached port takes `writes` for `slot`.
+        pub order: PipelineOrder = works("proxy-order", Kind::Word(&["writes", "slot", "strict"]), "writes").for_cache("slot")
+            => pipeline_order;
+        /// On the proxy port, run a cross-slot MSET, JSON.MSET or transaction without WATCH slot by slot. It is
+ /// then not atomic.
         pub split_transactions: bool = works("proxy-split-transactions", Kind::Bool, "no");
+    }
+}
+
+fn pipeline_order(word: &str) -> PipelineOrder {
+    match word {
+        "slot" => PipelineOrder::Slot,
+        "strict" => PipelineOrder::Strict,
+        _ => PipelineOrder::Writes,
     }
 }
 

@@ -16,7 +16,7 @@ use super::declare::milliseconds;
 use super::defrag::DefragSettings;
 use super::listeners::{MemcachedSettings, ProxySettings, SentinelSettings};
 use super::observation::{LatencySettings, SlowlogSettings};
-use super::persistence::{PersistenceSettings, save_points};
+use super::persistence::{DEFAULT_SAVE_POINTS, PersistenceSettings, save_points};
 use super::replication::ReplicationSettings;
 use super::tls::TlsSettings;
 use super::values::ValueSettings;
@@ -98,9 +98,10 @@ settings! {
         /// The memory for the buffers of all clients, in bytes or as a percentage of `maxmemory`. Above it, the node
         /// disconnects the largest clients. 0: no limit.
         pub(crate) maxmemory_clients_amount: Amount = works("maxmemory-clients", Kind::MemoryOrPercent, "0");
-        /// `cache` suits disposable data. It changes the defaults to `maxmemory-policy allkeys-adaptive`,
-        /// `cluster-restart-empty yes` and `cluster-migration-evicts yes`.
-        _preset: () = works("preset", Kind::Word(&["none", "cache"]), "none").only_restart();
+        /// `cache` suits disposable, independent keys. It changes the defaults to `save ""`, `maxmemory-policy
+        /// allkeys-adaptive`, `cluster-restart-empty yes`, `cluster-migration-evicts yes` and `proxy-order slot`,
+        /// and lets the proxy port split MSET.
+        pub is_cache: bool = works("preset", Kind::Word(&["none", "cache"]), "none").only_restart() => |word| word == "cache";
         /// How to choose keys to evict. `volatile-` policies evict only keys with a TTL. `allkeys-s3fifo` resists
         /// scans. `allkeys-adaptive` learns from the workload and suits most caches.
         pub maxmemory_policy: String = works("maxmemory-policy", POLICY, "noeviction").for_cache("allkeys-adaptive");
@@ -125,7 +126,7 @@ settings! {
         pub search_max_bytes: usize = works("search-max-result-size", Kind::MemoryWithin(1024, 1 << 29), "134217728");
         /// The version that HELLO and INFO report. The caches of redis-py and Jedis require `7.4`. `7.0` reports 7.2,
         /// gives OBJECT ENCODING and ACL the wording of 7.0, and makes DUMP payloads readable by older servers.
-        pub(crate) compatibility: Compatibility = works("compatibility-version", Compatibility::KIND, "7.4");
+        pub compatibility: Compatibility = works("compatibility-version", Compatibility::KIND, "7.4");
         /// Logarithmic factor of the LFU counter. Higher values make it grow more slowly.
         pub(crate) lfu_log_factor: u32 = works("lfu-log-factor", INT, "10");
         /// Idle minutes after which a key's LFU counter drops by 1.
@@ -151,9 +152,9 @@ settings! {
         pub defrag: DefragSettings;
         /// The snapshot file in `dir`.
         pub dbfilename: String = works("dbfilename", Kind::FileName, "dump.rdb").protected();
-        /// Pairs of seconds and changes: save a snapshot when both are reached, and at shutdown. Empty: never. If it is
-        /// not set and a snapshot was loaded: `3600 1 300 100 60 10000`.
-        pub save_points: Vec<(u64, u64)> = works("save", Kind::Save, "").matters_if_given() => save_points;
+        /// Pairs of seconds and changes: save a snapshot when both are reached, and at shutdown. Empty: never.
+        pub save_points: Vec<(u64, u64)> = works("save", Kind::Save, DEFAULT_SAVE_POINTS).for_cache("").matters_if_given()
+            => save_points;
         /// The append log, failed saves and shutdown.
         pub persistence: PersistenceSettings;
         /// TLS.
@@ -165,11 +166,13 @@ settings! {
         pub daemonize: bool = works("daemonize", Kind::Bool, "no").fixed();
         /// Tell this service manager when the node has started. `auto`: the one that the environment shows.
         pub supervised: Supervised = works("supervised", Supervised::KIND, "no").fixed();
+        /// Keep the names and values of keys, and the errors of function libraries, out of the log.
+        pub hides_user_data: bool = works("hide-user-data-from-log", Kind::Bool, "yes");
         /// The format of log lines. `legacy`: plain text.
         pub log_format: LogFormat = works("log-format", LogFormat::KIND, "legacy");
-        /// What it means when the wall clock jumps ahead. `correction`: keys keep their TTL. `elapsed`: TTLs shrink by
-        /// the jump, as in Redis; for virtual machines that are paused or restored.
-        pub clock_jumps_elapse: bool = works("clock-forward-jump", Kind::Word(&["correction", "elapsed"]), "correction")
+        /// What it means when the wall clock jumps ahead. `elapsed`: TTLs shrink by the jump, as in Redis. `correction`: keys
+ /// keep their TTL, and so outlive an absolute expiry time.
+        pub clock_jumps_elapse: bool = works("clock-forward-jump", Kind::Word(&["correction", "elapsed"]), "elapsed")
             => |word| word == "elapsed";
         /// A file that holds `requirepass`, relative to `dir`.
         _requirepass_file: () = works("requirepass-file", Kind::Text, "").only_restart().in_dir();

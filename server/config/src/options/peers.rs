@@ -25,7 +25,6 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     kept("cluster-slot-migration-max-archived-tasks", NUMBER, "32").hidden(),
     kept("cluster-slot-migration-sync-buffer-drain-timeout", NUMBER, "60000").hidden(),
     kept("cluster-slot-migration-write-pause-timeout", NUMBER, "10000"),
-    kept("hide-user-data-from-log", BOOL, "no"),
     kept("key-memory-histograms", BOOL, "no"),
     kept("lazyexpire-nested-arbitrary-keys", BOOL, "yes").hidden(),
     kept("lookahead", NUMBER, "16"),

@@ -6,6 +6,9 @@ use super::{FromValue, INT, Kind, works};
 use crate::values::Values;
 use crate::{ConfigError, Settings};
 
+/// The default of `save`, as in Redis.
+pub const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
+
 const SIGNAL: Kind = Kind::Flags(&["default", "save", "nosave", "now", "force", "safe", "failover"]);
 
 settings! {
@@ -29,9 +32,9 @@ settings! {
         pub rewrite_percentage: u64 = works("auto-aof-rewrite-percentage", INT, "100");
         /// Do not rewrite the append log automatically while it is smaller than this.
         pub rewrite_min_size: u64 = works("auto-aof-rewrite-min-size", Kind::Memory(0), "67108864");
-        /// The options of SHUTDOWN that apply to SIGINT. Valkey's `safe` and `failover` are ignored.
+        /// The options of SHUTDOWN that apply to SIGINT.
         pub on_sigint: ShutdownOptions = works("shutdown-on-sigint", SIGNAL, "default");
-        /// The options of SHUTDOWN that apply to SIGTERM. Valkey's `safe` and `failover` are ignored.
+        /// The options of SHUTDOWN that apply to SIGTERM.
         pub on_sigterm: ShutdownOptions = works("shutdown-on-sigterm", SIGNAL, "default");
     }
     derived {
@@ -60,13 +63,15 @@ pub struct ShutdownOptions {
     pub now: bool,
     /// Exit even if saving fails.
     pub force: bool,
+    /// Keep running as a primary with slots, unless `force` is set.
+    pub safe: bool,
 }
 
 impl FromValue for ShutdownOptions {
     fn from_value(text: &str) -> Self {
         let has = |flag| text.split(' ').any(|word| word == flag);
         let save = (has("save") || has("nosave")).then(|| has("save"));
-        Self { save, now: has("now"), force: has("force") }
+        Self { save, now: has("now"), force: has("force"), safe: has("safe") }
     }
 }
 

@@ -60,6 +60,7 @@ pub(super) fn run(
     args: Args<'_>,
     reply: &mut ReplyWriter<'_>,
 ) -> Handled {
+    slots.engine().shared().note_item_command();
     let item = args.at(3);
     let (Some(operation), Some((header, data))) = (Operation::decode(args.at(2)), Header::split(item)) else {
         return Err(INVALID);
@@ -218,6 +219,7 @@ impl Request<'_, '_, '_> {
         // A replica or a paused node changes nothing for a read.
         let may_lease = !self.cx.keep_expired && !self.slots.is_passive() && !self.slots.engine().is_frozen();
         let Self { cx, slots, key, operation, .. } = self;
+        let is_unread = slots.entry_asked_about(cx, key).is_some_and(|entry| !entry.was_fetched());
         let no_touch = cx.no_touch;
         cx.no_touch |= operation.options.contains(Options::NO_TOUCH);
         let entry = slots.string_entry(cx, key);
@@ -230,6 +232,7 @@ impl Request<'_, '_, '_> {
                 old_ttl: ttl(cx, found.expiry),
                 ttl: ttl(cx, expiry),
                 number: idle,
+                is_unread,
                 ..Report::default()
             };
             report.has_won = may_lease && wins_lease(cx, operation, &report);

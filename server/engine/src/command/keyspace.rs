@@ -1,12 +1,13 @@
 //! Commands on a whole database: they go from slot to slot and lock one at a time.
 //!
-//! So they see each slot at a moment of its own, unless the caller keeps everybody else from running commands, which
-//! [`is_momentary`] asks for where it takes no time that others would notice. SCAN keeps what Redis promises: a key that
+//! KEYS and DBSIZE describe one moment: that of the global lock where [`is_momentary`] asks for it, and otherwise a
+//! [`Moment`] with its journal. SCAN keeps what Redis promises: a key that
 //! is there from the first call to the last is returned at least once. Slots whose gate is shut are passed over: their
 //! keys are served elsewhere.
 
 use nuthatch_proto::command_table::KeyspaceCommand;
 use nuthatch_proto::glob::{self, Case};
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::SLOT_COUNT;
 
@@ -19,10 +20,11 @@ use crate::engine::Engine;
 use crate::engine::cursor::Cursor;
 use crate::engine::report::Report;
 use crate::store::context::Context;
-use crate::store::entry::{Entry, ValueRef};
+use crate::store::entry::Entry;
+use crate::store::journal::Moment;
 use crate::store::mark::{Cause, Conflict, OnBusy};
 use crate::store::slot::{Gate, Place};
-use crate::store::table::CURSOR_BITS;
+use crate::store::table::{CURSOR_BITS, Table};
 
 /// As many keys as are counted and listed at one moment, and so many slots.
 const FEW: usize = 10_000;
@@ -95,12 +97,36 @@ pub(crate) fn keys(
 ) -> Handled {
     let mark = reply.deferred_array();
     let mut progress = KeysProgress::new(db);
-    while progress.step(engine, cx, args.at(1), reply) == Ok(true) {}
+    while progress.step(engine, cx, None, args.at(1), reply) == Ok(true) {}
     reply.finish_array(mark, progress.found);
     Ok(())
 }
 
-/// A KEYS command between two steps. It finds each key once that exists from the first step to the last.
+impl Engine {
+    /// Begins a moment for KEYS with this pattern, or for DBSIZE without. The caller holds the global lock. The journals of all KEYS
+    /// commands together may take `bytes_max`.
+    pub fn begin_moment(
+        &self,
+        db: usize,
+        now: Timestamp,
+        pattern: Option<&[u8]>,
+        bytes_max: usize,
+    ) -> Moment {
+        Moment::begin(self.shared(), db, now, pattern, bytes_max)
+    }
+}
+
+impl Report<'_> {
+    /// How many keys a database had at that moment.
+    pub fn count_keys(&self, db: usize, moment: &Moment) -> usize {
+        let lengths = Vec::from_iter(self.slots(db).map(|(slot, data)| (slot.index(), data.len())));
+        let changed = &moment.changes().lengths;
+        let unchanged = lengths.iter().filter(|(slot, _)| !changed.contains_key(slot));
+        unchanged.map(|(_, len)| len).chain(changed.values()).sum()
+    }
+}
+
+/// A KEYS command between two steps.
 #[derive(Debug, Clone, Copy)]
 pub struct KeysProgress {
     cursor: Cursor,
@@ -114,41 +140,61 @@ impl KeysProgress {
         Self { cursor: Cursor::in_database(db, 0, 0), found: 0 }
     }
 
+    /// Tells the moment that no step will be taken back to before here.
+    pub fn commit(&self, moment: &Moment) {
+        moment.finish_below(self.cursor.slot);
+    }
+
     /// Writes the matches among the next few keys, and returns whether more are left. Only [`OnBusy::Defer`] causes conflicts.
     pub fn step(
         &mut self,
         engine: &Engine,
         cx: &Context<'_>,
+        moment: Option<&Moment>,
         pattern: &[u8],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<bool, Conflict> {
         let _step = work::Step::begin("KEYS");
-        let Some((place, cell)) = self.cursor.seek(engine).filter(|_| !reply.is_cut()) else {
+        if reply.is_cut() {
             return Ok(false);
-        };
-        let data = match cx.on_busy {
-            OnBusy::Defer if engine.is_open(place.slot) => Some(
+        }
+        let from = (self.cursor.slot, self.cursor.bucket);
+        let next = self.cursor.seek(engine);
+        let has_more = next.is_some();
+        let data = match (next, cx.on_busy) {
+            (None, _) => None,
+            (Some((place, cell)), OnBusy::Defer) if engine.is_open(place.slot) => Some(
                 cell.lock(OnBusy::Defer, engine.all_but(cx.holder)).ok_or(Conflict(Cause::Slot(place)))?,
             ),
-            OnBusy::Defer | OnBusy::Wait => engine.open_slot(place.db, place.slot),
+            (Some((place, _)), OnBusy::Defer | OnBusy::Wait) => engine.open_slot(place.db, place.slot),
+        };
+        let slot = self.cursor.slot;
+        let now = moment.map_or(cx.now, Moment::time);
+        let changes = moment.map(Moment::changes);
+        let changed = changes.as_ref().map(|changes| &changes.keys).filter(|keys| !keys.is_empty());
+        let has_changed = |key: &[u8]| {
+            changed.is_some_and(|keys| {
+                keys.contains_key(&((slot, Table::point(engine.hash().of(key))), key.into()))
+            })
         };
         self.cursor.read(engine, data.as_deref().filter(|data| data.gate == Gate::Open), |entry| {
-            if alive(entry, cx) && glob::matches(pattern, entry.key(), Case::Sensitive) {
+            if entry.is_alive(now)
+                && glob::matches(pattern, entry.key(), Case::Sensitive)
+                && !has_changed(entry.key())
+            {
                 reply.key(entry.key());
                 self.found += 1;
             }
         });
-        Ok(true)
+        let to = if has_more { (self.cursor.slot, self.cursor.bucket) } else { (usize::MAX, 0) };
+        let passed =
+            changed.into_iter().flat_map(|keys| keys.range((from, Box::default())..(to, Box::default())));
+        for ((_, key), _) in passed.filter(|(_, existed)| **existed) {
+            reply.key(key);
+            self.found += 1;
+        }
+        Ok(has_more)
     }
-}
-
-fn alive(entry: &Entry, cx: &Context<'_>) -> bool {
-    let is_over = |entry: &Entry| match entry.value() {
-        ValueRef::Object(object) => object.expiring().is_some_and(|hash| hash.is_over(cx.now)),
-        ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_) => false,
-    };
-    entry.deadline().is_none_or(|deadline| deadline > cx.now)
-        && !(entry.has_field_deadlines() && is_over(entry))
 }
 
 pub(crate) fn randomkey(
@@ -162,7 +208,7 @@ pub(crate) fn randomkey(
     let drawn = (0..SLOT_DRAWS).map_while(|_| report.random_slot(db, now, &mut rng));
     for slot in drawn.chain(engine.occupied(db, 0)) {
         let Some(mut guard) = report.open_slot(db, slot) else { continue };
-        if let Some(entry) = guard.random(dice, |entry| alive(entry, cx)) {
+        if let Some(entry) = guard.random(dice, |entry| entry.is_alive(cx.now)) {
             reply.key(entry.key());
             return Ok(());
         }
@@ -229,7 +275,7 @@ pub(super) fn scan_slot(
     let mut dead = Vec::new();
     loop {
         bucket = slot.scan(bucket, |entry| {
-            if !alive(entry, cx) {
+            if !entry.is_alive(cx.now) {
                 dead.push(entry.key().to_vec());
             } else if page.admits(entry.key()) && of_kind(entry) {
                 page.key(entry.key());

@@ -7,6 +7,9 @@
 //!
 //! The reply begins with the next cursor, which is known last, so it is inserted before the elements.
 
+use std::hash::BuildHasher;
+
+use foldhash::quality::FixedState;
 use nuthatch_proto::glob::{self, Case};
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -19,6 +22,9 @@ use crate::value::{Collection, IntegerText, Item};
 
 /// How many steps in a row may show nothing before a page ends, for every element that was asked for.
 const STEPS_PER_ELEMENT: usize = 10;
+
+/// A position has up to 32 bits, so JavaScript can hold a cursor. Below 2^26, it also survives the 14 digits of Lua's `tostring`.
+const TAG_BITS: u32 = 20;
 
 /// A cursor as Redis reads it, with C's `strtoul`: no digits are 0, a minus sign counts from the end.
 pub(super) fn cursor(text: &[u8]) -> Result<u64, CommandError> {
@@ -188,7 +194,10 @@ pub(super) fn collection<C: Collection>(
     scanned: Scanned,
     step: impl Fn(&C, u64, &mut Page<'_, '_>, &ScanOptions<'_>) -> u64,
 ) -> Handled {
-    let mut cursor = cursor(args.at(2))?;
+    // Each process orders the elements differently, so another one's cursor restarts the walk.
+    let tag = order_tag(slots.limits().hash_seed);
+    let given = cursor(args.at(2))?;
+    let mut cursor = if given % (1 << TAG_BITS) == tag { given >> TAG_BITS } else { 0 };
     let Some(collection) = slots.read::<C>(cx, args.at(1))? else {
         // Without a key, the options are not looked at.
         header(reply, b"0", 0);
@@ -202,8 +211,13 @@ pub(super) fn collection<C: Collection>(
             break;
         }
     }
-    page.finish(cursor);
+    page.finish(if cursor == 0 { 0 } else { cursor << TAG_BITS | tag });
     Ok(())
+}
+
+/// The lower bits of this process's cursors in collections.
+fn order_tag(hash_seed: u64) -> u64 {
+    FixedState::with_seed(hash_seed).hash_one("cursor") % (1 << TAG_BITS)
 }
 
 #[cfg(test)]

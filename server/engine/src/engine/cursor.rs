@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use nuthatch_proto::item;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 
 use crate::base::work;
@@ -41,6 +42,11 @@ impl Cursor {
     /// Over one database, from a slot and a bucket on.
     pub(crate) fn in_database(db: usize, slot: usize, bucket: u64) -> Self {
         Self { db, slot, bucket, end: db + 1, ..Self::ALL }
+    }
+
+    /// Over one whole database.
+    pub fn of_database(db: usize) -> Self {
+        Self::in_database(db, 0, 0)
     }
 
     /// Over one slot in some databases.
@@ -149,6 +155,12 @@ impl<'a> ScannedKey<'a> {
     /// What MEMORY USAGE answers.
     pub fn bytes(self) -> u64 {
         self.entry.memory_bytes() as u64
+    }
+
+    /// Its CAS token, if it is a Memcached item.
+    pub fn item_token(self) -> Option<u64> {
+        let ValueRef::String(string) = self.entry.value() else { return None };
+        Some(item::Header::split(&string.bytes())?.0.token)
     }
 
     /// Whether it has an expiry time.

@@ -94,9 +94,9 @@ pub trait SnapshotSink: Send + Sync {
         TimeShift::ZERO
     }
 
-    /// Whether it wants hashes with expiring fields in the form of Valkey 9, instead of that of Redis 7.4.
-    fn is_for_valkey(&self) -> bool {
-        false
+    /// Who is to read the keys.
+    fn version(&self) -> Version {
+        Version::Oldest
     }
 
     /// How many bytes may wait for it, if that is less than usual.
@@ -228,7 +228,7 @@ impl Snapshot {
             self.backlog.lock().push_back((place, piece));
             self.sink.note_backlog(self.backlog());
         };
-        let version = if self.sink.is_for_valkey() { Version::Valkey } else { Version::Oldest };
+        let version = self.sink.version();
         let history_time = self.history_time.get().copied();
         work(&Source {
             db: place.db,

@@ -1,4 +1,4 @@
-//! Names the definitions that the search modules of Redis and Valkey keep beside the keys. They are not imported.
+//! Names the definitions that the search modules of Redis and Valkey keep beside the keys. They cannot be imported.
 //!
 //! A layout that is not understood costs only names, never keys.
 
@@ -29,6 +29,11 @@ pub(crate) enum Token {
 #[derive(Debug, Default, Clone)]
 pub struct ForeignSearch(BTreeSet<String>);
 
+/// A file has definitions that cannot be imported.
+#[derive(Debug, thiserror::Error)]
+#[error("it has search definitions of Redis or Valkey that cannot be imported: {0}")]
+pub struct ForeignIndexes(String);
+
 fn describe(kind: &str, name: &[u8]) -> String {
     format!("{kind} '{}'", printable(name))
 }
@@ -39,12 +44,22 @@ impl ForeignSearch {
         self.0.iter().map(String::as_str)
     }
 
+    /// Fails, with the first descriptions, if there are any.
+    pub fn check(&self) -> Result<(), ForeignIndexes> {
+        const LISTED_MAX: usize = 100;
+        let mut list = Vec::from_iter(self.descriptions().take(LISTED_MAX)).join(", ");
+        if self.0.len() > LISTED_MAX {
+            list += &format!(" and {} more", self.0.len() - LISTED_MAX);
+        }
+        if list.is_empty() { Ok(()) } else { Err(ForeignIndexes(list)) }
+    }
+
     pub(crate) fn add(&mut self, description: String) {
         self.0.insert(if self.0.len() < NAMES_MAX { description } else { UNNAMED.to_owned() });
     }
 
-    /// Notes a command of a stream or an append-only file. Returns whether it changes only definitions, and so may be skipped.
-    pub fn note_command(&mut self, args: Args<'_>) -> bool {
+    /// Notes a command of an append-only file. Returns whether it changes only definitions, and so may be skipped.
+    pub(crate) fn note_command(&mut self, args: Args<'_>) -> bool {
         let word = |position| args.get(position).unwrap_or_default();
         // Redis 8 replicates each under a name with a leading underscore.
         let command = word(0).strip_prefix(b"_").unwrap_or(word(0));

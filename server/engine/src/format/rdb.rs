@@ -32,7 +32,7 @@ use crate::store::entry::ValueRef;
 use crate::value::module::Module;
 use crate::value::{Limits, Object};
 
-pub(crate) use save::Version;
+pub use save::Version;
 
 static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 

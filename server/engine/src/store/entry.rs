@@ -18,6 +18,7 @@
 //! `unsafe` because of that layout.
 
 mod encoding;
+mod origin;
 
 pub(crate) use encoding::{CompressedHash, Decoded, Encoding, Heat, Plain, Streak, StringRef};
 
@@ -90,7 +91,8 @@ const DEADLINE: u8 = 1 << 2;
 const LONG_KEY: u8 = 1 << 3;
 /// A string that was changed in a part, which Redis keeps in another encoding from then on. With [`COMPUTED`]: a copy.
 const EDITED: u8 = 1 << 4;
-/// A string of digits that was computed as text, which Redis does not keep as an integer.
+/// A string of digits that was computed as text, which Redis does not keep as an integer. A Memcached item is no
+/// number, so there it says that the item was read.
 const COMPUTED: u8 = 1 << 6;
 /// A hash of which fields have deadlines.
 const FIELD_DEADLINES: u8 = 1 << 5;
@@ -568,35 +570,21 @@ impl Entry {
         self.header().form & FIELD_DEADLINES != 0
     }
 
+    /// Whether neither the key nor its last field has expired.
+    pub(crate) fn is_alive(&self, now: Timestamp) -> bool {
+        let is_over = || match self.value() {
+            ValueRef::Object(object) => object.expiring().is_some_and(|hash| hash.is_over(now)),
+            ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_) => false,
+        };
+        self.deadline().is_none_or(|deadline| deadline > now) && !(self.has_field_deadlines() && is_over())
+    }
+
     /// Notes whether it is a hash of which fields have deadlines.
     pub(crate) fn note_field_deadlines(&mut self) {
         let has_some = matches!(self.value(), ValueRef::Object(object) if object.expiring().is_some());
         let header = self.header();
         let form = header.form & !FIELD_DEADLINES;
         self.write_header(Header { form: if has_some { form | FIELD_DEADLINES } else { form }, ..header });
-    }
-
-    /// How the string came to be what it is.
-    pub(crate) fn origin(&self) -> Origin {
-        let form = self.header().form;
-        match (form & EDITED != 0, form & COMPUTED != 0) {
-            (false, false) => Origin::Given,
-            (true, false) => Origin::Edited,
-            (false, true) => Origin::Computed,
-            (true, true) => Origin::Copied,
-        }
-    }
-
-    /// Says how the string came to be.
-    pub(crate) fn set_origin(&mut self, origin: Origin) {
-        let header = self.header();
-        let bits = match origin {
-            Origin::Given => 0,
-            Origin::Edited => EDITED,
-            Origin::Computed => COMPUTED,
-            Origin::Copied => EDITED | COMPUTED,
-        };
-        self.write_header(Header { form: header.form & !(EDITED | COMPUTED) | bits, ..header });
     }
 
     /// How long a string that is kept apart from its key can become without being copied; 0 for other values.

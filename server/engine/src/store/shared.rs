@@ -10,6 +10,7 @@ use crate::store::account::Account;
 use crate::store::compression::Compression;
 use crate::store::entry::Entry;
 use crate::store::indexes::Indexes;
+use crate::store::journal::Journals;
 use crate::store::key_hash::KeyHash;
 use crate::store::occupied::Occupied;
 use crate::store::reclaim::Reclaim;
@@ -32,6 +33,9 @@ pub(crate) struct Shared {
     pub(crate) adopter: Mutex<Option<Arc<dyn Adopter>>>,
     pub(crate) occupied: Occupied,
     pub(crate) indexes: Indexes,
+    pub(crate) journals: Arc<Journals>,
+    /// Whether a command for Memcached items has run. Until then, no read pays for noting that an item was read.
+    serves_items: AtomicBool,
     pub(crate) trace: Trace,
     /// For all databases, unless they are counted separately.
     queues: Queues,
@@ -59,6 +63,19 @@ const QUEUE: u8 = 2;
 const DENSITY: u8 = 3;
 
 impl Shared {
+    #[inline]
+    pub(crate) fn serves_items(&self) -> bool {
+        self.serves_items.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn note_item_command(&self) {
+        // A store each time would move the cache line between threads.
+        if !self.serves_items() {
+            self.serves_items.store(true, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn new(seed: u64, databases: usize) -> Self {
         Self {
             hash: KeyHash::new(seed),
@@ -67,6 +84,8 @@ impl Shared {
             reclaim: Reclaim::default(),
             adopter: Mutex::new(None),
             occupied: Occupied::default(),
+            journals: Arc::default(),
+            serves_items: AtomicBool::new(false),
             indexes: Indexes::default(),
             trace: Trace::default(),
             queues: Queues::default(),

@@ -10,6 +10,7 @@
 mod cell;
 mod handle;
 mod sparse;
+mod usage;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,9 +23,11 @@ use smallvec::SmallVec;
 pub(crate) use self::cell::SlotCell;
 pub(crate) use self::handle::{Defaults, GateState, Guard, SlotRef, Source};
 pub(crate) use self::sparse::SparseSlots;
+use self::usage::{is_use_recorded, renew};
 use super::account::cost;
 use super::attention::Attention;
 use super::entry::{Entry, ValueRef};
+use super::journal::Event;
 use super::mark::Mark;
 use super::meter::{Hooks, Meter};
 use super::stamp::{Stamp, Used};
@@ -36,7 +39,6 @@ use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::key_hash::KeyHash;
 use crate::store::shared::Shared;
-use crate::store::tuning::Uses;
 use crate::store::waiter::Waiter;
 use crate::value::{Kind, Object};
 
@@ -150,28 +152,6 @@ pub(crate) enum NewDeadline {
     Keep,
     /// It expires then.
     At(Timestamp),
-}
-
-/// Whether another use would leave the usage bits as they are. After a change of policy, a current time must still be converted.
-#[inline]
-fn is_use_recorded(cx: &Context<'_>, shared: &Shared, db: usize, entry: &Entry) -> bool {
-    entry.stamp() == Stamp::time(cx.now) && shared.uses(db) == Uses::Time
-}
-
-/// Puts down that the key is used now.
-#[inline(never)]
-fn renew(cx: &mut Context<'_>, shared: &Shared, db: usize, entry: &mut Entry) {
-    if cx.no_touch {
-        return;
-    }
-    let uses = shared.uses(db);
-    // A time needs no earlier value, and reading that would add 1% to a GET.
-    let stamp = if uses == Uses::Time {
-        Stamp::time(cx.now)
-    } else {
-        shared.usage(db, entry, uses, cx.now).renewed(uses, shared.queues(db), cx.now, cx.rng)
-    };
-    entry.set_used(stamp);
 }
 
 fn show_hidden_fields(shared: &Shared, entry: &mut Entry) {
@@ -533,6 +513,7 @@ impl SlotData {
     fn remove_at(&mut self, shared: &Shared, place: table::Place, at: Place) -> Option<Entry> {
         let entry = self.table.remove(&shared.hash, place)?;
         self.meter(shared, at).remove(&entry);
+        self.note(shared, at, self.table.len() + 1, Event::Remove(&entry));
         self.count_deadline(entry.deadline(), None);
         self.count_field_deadlines(entry.has_field_deadlines(), false);
         if let Some(attention) = &self.attention {
@@ -616,6 +597,7 @@ impl SlotData {
         let meter = self.meter(key.shared, at);
         key.shared.compression.insert(at.db, &mut entry);
         meter.insert(&entry);
+        self.note(key.shared, at, self.table.len(), Event::Insert(&entry));
         if self.gate == Gate::Open {
             key.trace(cx.now, at.db, Action::Write, Some(&entry));
         }
@@ -764,6 +746,8 @@ impl SlotData {
     ) {
         let (leaving, arriving) = (self.meter(shared, here).take(), other.meter(other_shared, there).take());
         shared.trace.note_bulk_change();
+        self.note(shared, here, self.len(), Event::Clear);
+        other.note(other_shared, there, other.table.len(), Event::Clear);
         std::mem::swap(&mut self.table, &mut other.table);
         std::mem::swap(&mut self.expiring, &mut other.expiring);
         std::mem::swap(&mut self.deadlines, &mut other.deadlines);
@@ -784,6 +768,7 @@ impl SlotData {
         self.meter(shared, at).take();
         if self.len() > 0 {
             self.meter(shared, at).mark_slot();
+            self.note(shared, at, self.table.len(), Event::Clear);
         }
         if self.gate == Gate::Open && self.len() > 0 {
             shared.compression.note_cleared_slot(at.db);

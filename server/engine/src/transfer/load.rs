@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use nuthatch_proto::slot::Slot;
+use nuthatch_proto::slot::{Slot, SlotSet};
 
 use crate::base::json_dialect::JsonDialect;
 use crate::engine::Engine;
@@ -26,6 +26,8 @@ pub struct Loaded {
     pub expired: u64,
     /// How many keys, libraries and data of modules were passed over because such do not exist here.
     pub passed_over: u64,
+    /// The slots of the keys that were left out because they belong to another shard.
+    pub other_slots: SlotSet,
     /// The database that is selected in the stream which goes on from here, if it says so.
     pub stream_db: Option<usize>,
     /// The function libraries, for the caller to keep.
@@ -127,8 +129,8 @@ impl Engine {
         }
         let (db, slot) = (key.db, Slot::of_key(key.key));
         let guard = self.slot(Place { db, slot }).force_lock();
-        // The slot has left since the file was written.
         if guard.gate == Gate::Shut {
+            loaded.other_slots.insert(slot);
             return Ok(());
         }
         let mut slots = LockedSlots::one(self, db, slot, guard);

@@ -3,11 +3,10 @@
 use mlua::Lua;
 use proptest::prelude::*;
 
-use super::table;
 use crate::bench::{check, lua_with};
 
 fn lua() -> Lua {
-    lua_with("cjson", table)
+    lua_with("cjson", |lua| super::table(lua, Default::default()))
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::{Script, Vm, explain};
 use crate::cache::Scripts;
 use crate::catalog::{Functions, Library, RELOAD_TIMEOUT};
 use crate::failure::{self, Failure, raise};
+use crate::machine;
 use crate::output::NO_MEMORY;
 use crate::register::Registered;
 use crate::stack::Item;
@@ -25,17 +26,26 @@ pub(super) struct Loaded {
     /// The version of the catalog that `by_name` is valid for.
     version: u64,
     /// The functions that were called, by their registered names.
-    by_name: HashMap<Box<[u8]>, Rc<Script>, RandomState>,
+    by_name: HashMap<Box<[u8]>, Arc<Script>, RandomState>,
     /// A library keeps its local variables while other libraries change.
     libraries: HashMap<*const Library, Instance, RandomState>,
     /// The most bytes that loading one of them took.
     pub(super) largest: usize,
 }
 
+impl Loaded {
+    pub(super) fn unload_stateless(&mut self) {
+        self.by_name.clear();
+        self.libraries
+            .retain(|_, instance| instance.library.upgrade().is_some_and(|library| library.has_state));
+        self.largest = self.libraries.values().map(|instance| instance.bytes).max().unwrap_or(0);
+    }
+}
+
 struct Instance {
     /// Keeps the address from being used again.
     library: Weak<Library>,
-    functions: Vec<Rc<Script>>,
+    functions: Vec<Arc<Script>>,
     bytes: usize,
 }
 
@@ -51,21 +61,14 @@ struct Chunk {
 impl Vm {
     /// A function that was called here before, if the libraries have not changed since.
     #[inline]
-    pub fn find_function(&self, name: &[u8], functions: &Functions) -> Option<Rc<Script>> {
+    pub fn find_function(&self, name: &[u8], functions: &Functions) -> Option<Arc<Script>> {
         self.loaded.by_name.get(name).filter(|_| self.loaded.version == functions.version()).cloned()
     }
 
     /// Finds a function, and loads its library if necessary; an error is a reply.
-    pub fn load_function(&mut self, name: &[u8], scripts: &Scripts) -> Result<Rc<Script>, Vec<u8>> {
+    pub fn load_function(&mut self, name: &[u8], scripts: &Scripts) -> Result<Arc<Script>, Vec<u8>> {
         self.sweep(scripts);
-        let version = scripts.functions.version();
-        if std::mem::replace(&mut self.loaded.version, version) != version {
-            let Loaded { by_name, libraries, largest, .. } = &mut self.loaded;
-            by_name.clear();
-            libraries.retain(|_, instance| instance.library.strong_count() > 0);
-            *largest = libraries.values().map(|instance| instance.bytes).max().unwrap_or(0);
-            self.lua.expire_registry_values();
-        }
+        self.drop_deleted(&scripts.functions);
         let (library, index) = scripts.functions.find(name).ok_or("ERR Function not found")?;
         let address = Arc::as_ptr(&library);
         if !self.loaded.libraries.contains_key(&address) {
@@ -79,9 +82,22 @@ impl Vm {
             self.loaded.largest = self.loaded.largest.max(instance.bytes);
             self.loaded.libraries.insert(address, instance);
         }
-        let script = Rc::clone(&self.loaded.libraries[&address].functions[index]);
-        self.loaded.by_name.insert(script.source.text().into(), Rc::clone(&script));
+        let script = Arc::clone(&self.loaded.libraries[&address].functions[index]);
+        self.loaded.by_name.insert(script.source.text().into(), Arc::clone(&script));
         Ok(script)
+    }
+
+    /// Drops the libraries that were deleted or replaced; whether there were any.
+    pub(super) fn drop_deleted(&mut self, functions: &Functions) -> bool {
+        let Loaded { version, by_name, libraries, largest } = &mut self.loaded;
+        let count = libraries.len();
+        if std::mem::replace(version, functions.version()) != *version {
+            by_name.clear();
+            libraries.retain(|_, instance| instance.library.strong_count() > 0);
+            *largest = libraries.values().map(|instance| instance.bytes).max().unwrap_or(0);
+            self.lua.expire_registry_values();
+        }
+        libraries.len() < count
     }
 
     fn load_library(&mut self, library: &Arc<Library>) -> Result<Instance, String> {
@@ -89,7 +105,7 @@ impl Vm {
         let mut registered = self.evaluate(&library.code, RELOAD_TIMEOUT)?.functions;
         let scripts = library.functions.iter().map(|(declaration, source)| {
             let (_, function) = registered.remove(&declaration.name.to_ascii_lowercase())?;
-            Some(Rc::new(Script { source: Arc::clone(source), function }))
+            Some(Arc::new(Script { source: Arc::clone(source), function }))
         });
         let functions = scripts
             .collect::<Option<_>>()
@@ -99,6 +115,12 @@ impl Vm {
             functions,
             bytes: self.memory().saturating_sub(before),
         })
+    }
+
+    /// Whether one of these functions may keep anything from one call to the next.
+    pub(crate) fn has_state(&self, registered: &Registered) -> bool {
+        let has_state = |key| machine::has_state(&self.lua, &self.lua.registry_value(key)?);
+        registered.functions.values().any(|(_, key)| has_state(key).unwrap_or(true))
     }
 
     /// Runs the code of a library, and returns what it registers; an error is a reply.

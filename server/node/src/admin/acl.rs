@@ -12,6 +12,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use super::resolve::resolve;
 use super::{Call, NOT_INTEGER, sentinel, text, wrong_subcommand};
+use crate::clients::users::files::Update;
 use crate::sys::clock;
 
 const GENPASS_BITS_MAX: i64 = 4096;
@@ -150,7 +151,7 @@ pub(super) fn log(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 pub(super) fn save(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
     let saved = acl_file(&call.node.config).and_then(|path| {
-        let written = call.node.users.save(|users| {
+        let written = call.node.users.save(Update::AclFile, &call.node.config, |users| {
             replace_private_file(&path, &file::lines(&users).map(|line| line + "\n").collect::<String>())
         });
         written.map_err(|error| {

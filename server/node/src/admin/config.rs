@@ -11,6 +11,7 @@ use nuthatch_proto::resp::ReplyWriter;
 use super::acl::edit;
 use super::cluster::{Change, settings};
 use super::{Call, SYNTAX_ERROR, text};
+use crate::clients::users::files::Update;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::control::settings::{cluster_announce, cluster_rules, member_options};
 use crate::cluster::metadata::announce::InvalidAnnounce;
@@ -161,6 +162,7 @@ pub(super) fn apply(node: &Node) {
     let settings = node.config.settings();
     log::set_level(settings.loglevel);
     log::set_format(settings.log_format);
+    log::hide_user_data(settings.hides_user_data);
     node.clients.configure(&settings);
     node.effects.tracking.set_max_keys(settings.tracking_max_keys);
     node.users.configure(&node.config);
@@ -182,7 +184,11 @@ pub(super) fn apply(node: &Node) {
 
 pub(super) fn rewrite(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let agreed = cluster_options::for_rewrite(call.node);
-    match call.node.users.save(|users| call.node.config.rewrite(users, &agreed)) {
+    match call
+        .node
+        .users
+        .save(Update::Rewrite, &call.node.config, |users| call.node.config.rewrite(users, &agreed))
+    {
         Ok(()) => {
             tracing::info!("CONFIG REWRITE executed with success.");
             reply.ok();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use nuthatch_acl::Denial;
 use nuthatch_budget::Share;
 use nuthatch_engine::check_paths;
-use nuthatch_proto::command_table::{CommandSpec, Handler, KeyspaceCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, KeyspaceCommand};
 use nuthatch_proto::ids::NodeId;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
@@ -49,26 +49,14 @@ fn check_access(
 ) -> Result<(), String> {
     use KeyspaceCommand as C;
     let Some(login) = session.auth.restrictions() else { return Ok(()) };
-    let changes_index = matches!(
-        spec.handler,
-        Handler::Keyspace(C::FtAlter | C::FtAliasAdd | C::FtAliasUpdate | C::FtAliasDel)
-    );
-    // A reader may create an index, and so may drop one if it has that dangerous command.
-    let deletes_keys = spec.handler == Handler::Keyspace(C::FtDropIndex)
-        && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"DD"));
+    let is_cursor = matches!(spec.handler, Handler::Keyspace(C::FtCursorRead | C::FtCursorDel));
+    let changes_index = spec.flags.contains(Flags::WRITE) && !is_cursor;
     let is_permitted = |schema: &Arc<Schema>| {
-        login.user.may_access_prefixes(
-            session.db,
-            spec,
-            args,
-            schema.prefixes(),
-            changes_index || deletes_keys,
-        )
+        login.user.may_access_prefixes(session.db, spec, args, schema.prefixes(), changes_index)
     };
     if subjects().iter().flatten().all(is_permitted) {
         return Ok(());
     }
-    let is_cursor = matches!(spec.handler, Handler::Keyspace(C::FtCursorRead | C::FtCursorDel));
     let position = if is_cursor { 2 } else { 1 };
     audit::denial(node, session, spec, args, Denial::Key(position), sender);
     Err(format!(

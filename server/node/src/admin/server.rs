@@ -83,8 +83,7 @@ pub(super) fn shutdown(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
             return Flow::Done;
         }
     };
-    if !wish.force && call.args.iter().any(|word| word.eq_ignore_ascii_case(b"SAFE")) && owns_slots(call.node)
-    {
+    if shutdown::is_unsafe(call.node, wish) {
         reply.error("ERR Errors trying to SHUTDOWN. This node is a primary with slots: fail over first, or omit SAFE.");
         return Flow::Done;
     }
@@ -99,14 +98,6 @@ pub(super) fn shutdown(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     Flow::Close
 }
 
-fn owns_slots(node: &Node) -> bool {
-    let Some(cluster) = &node.cluster else { return false };
-    let view = cluster.view();
-    view.topology
-        .shard_of(view.me)
-        .is_some_and(|shard| shard.primary.node == view.me && view.topology.has_slots(shard.id))
-}
-
 /// How the server is to end, or nothing for ABORT; none if the options make no sense.
 fn parse_shutdown(args: Args<'_>) -> Option<Option<Wish>> {
     let (mut wish, mut abort, mut save, mut nosave) = (Wish::default(), false, false, false);
@@ -117,8 +108,9 @@ fn parse_shutdown(args: Args<'_>) -> Option<Option<Wish>> {
             b"NOSAVE" => nosave = true,
             b"NOW" => wish.now = true,
             b"FORCE" => wish.force = true,
+            b"SAFE" => wish.safe = true,
             // A primary in a cluster always hands over before it stops.
-            b"SAFE" | b"FAILOVER" => is_qualified = true,
+            b"FAILOVER" => is_qualified = true,
             b"ABORT" => abort = true,
             _ => return None,
         }

@@ -51,10 +51,6 @@ pub(super) fn run(Command::Check { file, json, redis_server, options }: &Command
         warnings.extend(config.warnings());
         warnings.extend(config.settings().reservation_warning());
         errors.extend(startup_errors(&config.settings(), &mut warnings));
-        let renames = config.declared().unknown_renames.iter();
-        warnings.extend(
-            renames.map(|command| format!("option 'rename-command': there is no command '{command}'")),
-        );
     }
     let text = if *json {
         format!("{:#}\n", json!({"valid": errors.is_empty(), "errors": errors, "warnings": warnings}))
@@ -92,7 +88,8 @@ fn startup_errors(settings: &Settings, warnings: &mut Vec<String>) -> Vec<String
             settings.cluster.join.iter().filter_map(|seed| Some(seed_address(seed).err()?.to_string())),
         );
     }
-    if settings.cluster.enabled || settings.persistence.appendonly {
+    let stores_data = settings.persistence.appendonly || !settings.save_points.is_empty();
+    if !settings.proxy.only && (settings.cluster.enabled || stores_data) {
         errors.extend(check_writable(&settings.dir).err().map(|error| of("dir", &error)));
     }
     if settings.port != 0 || settings.tls.port != 0 || settings.unixsocket.is_none() {

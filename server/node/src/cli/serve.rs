@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use nuthatch_config::{Config, Program, Request, Settings, option, reference};
 
 use super::{fail, say};
-use crate::server::{DEFAULT_SAVE_POINTS, Prepared};
-use crate::storage::permissions;
+use crate::server::{Prepared, StartError};
 use crate::sys::daemon::{self, Daemon, Forked};
 use crate::sys::supervisor::Supervisor;
+use crate::telemetry::log;
 
 const USAGE: &str = "Usage: nuthatch server [file] [-] [--option value ...]\n\nOptions can also be given as `option value` \
                      lines in the file, or on standard input (-):\n";
@@ -26,15 +26,7 @@ pub(super) fn run(arguments: &[String], program: Program, version: &str) -> Exit
         if let Err(error) = std::env::set_current_dir(&config.settings().dir) {
             return fail(&format!("nuthatch: option 'dir': {error}\n"));
         }
-        apply_image_defaults(&config);
-        // The node would accept writes until its first save point and then lose them, and few read a container's log.
-        if config.settings().persistence.stop_writes_on_save_error
-            && let Err(problem) = permissions::check_directories(&config.settings())
-        {
-            return fail(&format!(
-                "nuthatch: {problem}. To store nothing, set `save \"\"` and `appendonly no`.\n"
-            ));
-        }
+        apply_image_default(&config);
     }
     // The parent of a dev node watches it.
     let may_daemonize = program != Program::DevNode;
@@ -50,13 +42,13 @@ pub(super) fn run(arguments: &[String], program: Program, version: &str) -> Exit
     }
 }
 
-/// The defaults that Compose files expect of Redis's and Valkey's images.
-fn apply_image_defaults(config: &Config) {
-    if config.configured_value(option!("protected-mode")).is_none() {
-        config.note(option!("protected-mode"), "no");
-    }
-    if config.configured_value(option!("save")).is_none() && !config.settings().proxy.only {
-        config.note(option!("save"), DEFAULT_SAVE_POINTS);
+/// The drop-in image turns protected mode off, as Redis's does. A flag would override the user's own file.
+fn apply_image_default(config: &Config) {
+    let option = option!("protected-mode");
+    let is_off_in_image =
+        std::env::var_os("NUTHATCH_DEFAULT_PROTECTED_MODE").is_some_and(|mode| mode == "no");
+    if is_off_in_image && config.configured_value(option).is_none() {
+        config.note(option, "no");
     }
 }
 
@@ -71,6 +63,8 @@ fn serve(config: Config, mut daemon: Option<Daemon>) -> ExitCode {
     daemon.into_iter().for_each(Daemon::hold_parent);
     let Err(error) = result else { return ExitCode::SUCCESS };
     if has_logfile {
+        let may_name_key = matches!(error, StartError::Data(_));
+        let error = if may_name_key { log::user_data(&error) } else { error.to_string() };
         tracing::error!(%error, "Exiting");
     }
     fail(&format!("nuthatch: {error}\n"))

@@ -4,22 +4,28 @@
 //! topology overrides the local user of its name. Logins and changes share one lock, so no login outlives a deletion.
 //! Commands take no lock: each connection checks against the copy in its [`Login`].
 
+pub(crate) mod files;
 mod login;
+mod members;
 mod rate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use nuthatch_acl::{self as acl, DEFAULT_USER, Options, PasswordHash, User};
-use nuthatch_cluster::topology::{GroupId, Topology, UserRecords, UserUpdate};
+use arc_swap::ArcSwap;
+use nuthatch_acl::{self as acl, DEFAULT_USER, Options, PasswordHash, Renames, User};
+use nuthatch_cluster::topology::{ClusterVersion, GroupId, Topology, UserRecord, UserRecords, UserUpdate};
 use nuthatch_config::{Config, OptionSpec, PerUser, option};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
+use self::files::{Files, Update};
 pub(super) use self::login::Identity;
 use self::login::Limits;
 pub(crate) use self::login::{Login, LoginError, UserState};
 use super::Client;
+use crate::sys::clock;
 use crate::telemetry::audit::AuditLog;
 
 /// New states by user name; none deletes the user.
@@ -65,6 +71,10 @@ pub(crate) const MEMCACHED_USER: &OptionSpec = option!("memcached-user");
 pub(crate) struct Users {
     table: Mutex<Table>,
     saving: Mutex<()>,
+    /// The `rename-command` lines in force.
+    pub(crate) renames: ArcSwap<Renames>,
+    /// Notified when the node has written or read its files.
+    pub(crate) files_updated: Notify,
     /// Where logins on both ports, and administrative commands, are recorded.
     pub(crate) audit: Option<AuditLog>,
 }
@@ -74,8 +84,17 @@ pub(crate) struct Users {
 pub(crate) struct Table {
     in_force: BTreeMap<String, Arc<UserState>>,
     local: acl::Users,
+    /// Changes with `local`.
+    revision: u64,
+    /// On a proxy-only node, the local users of a member.
+    of_members: Option<acl::Users>,
+    own_renames: Renames,
     /// Names that a restart may read from this node's files.
     in_files: BTreeSet<String>,
+    files: Files,
+    /// Whether this node's files count for the cluster, and the cluster's version can record them.
+    is_data_node: bool,
+    records_files: bool,
     agreed: Arc<UserRecords>,
     cluster: Option<GroupId>,
     /// `user-database`.
@@ -115,6 +134,11 @@ impl Users {
         }
         let users = Self::of(Table {
             in_files: local.keys().cloned().collect(),
+            files: Files::new(config),
+            revision: clock::seed().unwrap_or_default(),
+            of_members: settings.proxy.only.then(acl::Users::new),
+            own_renames: config.declared().renames.clone(),
+            is_data_node: !settings.proxy.only && !settings.cluster.witness,
             local,
             own_database_count: settings.databases,
             has_memcached_port: settings.memcached.is_enabled(),
@@ -133,7 +157,14 @@ impl Users {
         for (name, user) in table.local.clone() {
             table.install(&name, Some(user));
         }
-        Self { table: Mutex::new(table), saving: Mutex::default(), audit: None }
+        let renames = ArcSwap::from_pointee(table.own_renames.clone());
+        Self {
+            table: Mutex::new(table),
+            saving: Mutex::default(),
+            renames,
+            files_updated: Notify::new(),
+            audit: None,
+        }
     }
 
     /// Applies changed options.
@@ -165,9 +196,14 @@ impl Users {
         let mut table = self.table.lock();
         if table.cluster.replace(topology.origin()) != Some(topology.origin()) {
             // Leaving a cluster must neither open the node nor lock its operator out.
-            table.local = table.all();
-            table.agreed = Arc::default();
+            if table.of_members.is_none() {
+                table.local = table.all();
+                table.revision = table.revision.wrapping_add(1);
+            }
+            let former = mem::take(&mut table.agreed);
+            former.keys().for_each(|name| table.install_local(name));
         }
+        table.records_files = table.is_data_node && topology.version() >= ClusterVersion::V9;
         let limits = [
             option!("user-max-connections"),
             option!("user-max-commands-per-second"),
@@ -201,15 +237,31 @@ impl Users {
     }
 
     /// Has `write` store all users in a file. Saves take turns, so that an older state never replaces a newer one.
-    pub(crate) fn save<T>(&self, write: impl FnOnce(acl::Users) -> T) -> T {
+    pub(crate) fn save<T, E>(
+        &self,
+        update: Update,
+        config: &Config,
+        write: impl FnOnce(acl::Users) -> Result<T, E>,
+    ) -> Result<T, E> {
         let _turn = self.saving.lock();
         let all = self.all();
-        self.note_in_file(&all);
-        write(all)
+        write(all.clone()).inspect(|_| self.note_in_file(update, &all, config))
     }
 
-    pub(crate) fn note_in_file(&self, users: &acl::Users) {
-        self.table.lock().in_files.extend(users.keys().cloned());
+    pub(crate) fn note_in_file(&self, update: Update, users: &acl::Users, config: &Config) {
+        let mut table = self.table.lock();
+        table.in_files.extend(users.keys().cloned());
+        table.files.update(update, users, config);
+        self.files_updated.notify_one();
+    }
+
+    pub(crate) fn with_files<R>(&self, read: impl FnOnce(&Files) -> R) -> R {
+        read(&self.table.lock().files)
+    }
+
+    /// Whether the cluster keeps digests of this node's files.
+    pub(crate) fn records_files(&self) -> bool {
+        self.table.lock().records_files
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -279,19 +331,27 @@ impl Users {
         Ok(())
     }
 
-    /// Updates that mark the shared users in this node's files as configured, and change nothing else.
-    pub(crate) fn unpinned(&self) -> Vec<UserUpdate> {
+    /// Updates that change no rules. They mark the shared users in this node's files as configured, and store the digests that
+    /// `to_store` makes of those of the files.
+    pub(crate) fn unpinned(
+        &self,
+        mut to_store: impl FnMut(&str, &UserRecord, Vec<u64>) -> Option<Vec<u64>>,
+    ) -> Vec<UserUpdate> {
         let table = self.table.lock();
-        let pin = |name: &String| {
-            let record = table.agreed.get(name).filter(|record| !record.configured)?;
-            Some(UserUpdate {
+        let pin = |(name, record): (&String, &UserRecord)| {
+            let configured = table.in_files.contains(name);
+            let own = table.records_files.then(|| table.files.users.digests(name));
+            let replaced = own.and_then(|own| to_store(name, record, own)).unwrap_or_default();
+            let is_new = (configured && !record.configured) || !replaced.is_empty();
+            is_new.then(|| UserUpdate {
                 name: name.clone(),
                 rules: record.rules.clone(),
-                configured: true,
+                configured,
                 expected: record.revision,
+                replaced,
             })
         };
-        table.in_files.iter().filter_map(pin).collect()
+        table.agreed.iter().filter_map(pin).collect()
     }
 
     /// Computes edits as updates of the topology, which rejects them if the users change first.
@@ -304,6 +364,7 @@ impl Users {
             rules: user.map(|user| user.to_string()),
             configured: table.in_files.contains(&name),
             expected: table.agreed.get(&name).map(|record| record.revision).unwrap_or_default(),
+            replaced: table.replaced(&name),
             name,
         };
         Ok(plan(&table)?.into_iter().map(update).collect())
@@ -327,13 +388,23 @@ impl Table {
         self.agreed.contains_key(name)
     }
 
+    fn replaced(&self, name: &str) -> Vec<u64> {
+        if self.records_files { self.files.users.digests(name) } else { Vec::new() }
+    }
+
     fn set_local(&mut self, name: &str, user: Option<Arc<User>>) {
-        match &user {
-            Some(user) => self.local.insert(name.to_owned(), Arc::clone(user)),
+        match user {
+            Some(user) => self.local.insert(name.to_owned(), user),
             None => self.local.remove(name),
         };
+        self.revision = self.revision.wrapping_add(1);
+        self.install_local(name);
+    }
+
+    fn install_local(&mut self, name: &str) {
         if !self.agreed.contains_key(name) {
-            self.install(name, user);
+            let of_members = self.of_members.as_ref().and_then(|users| users.get(name));
+            self.install(name, members::prevailing(self.local.get(name), of_members).cloned());
         }
     }
 
@@ -390,8 +461,6 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_cluster::topology::UserRecord;
-
     use super::*;
 
     #[test]
@@ -402,10 +471,13 @@ mod tests {
             users.table.lock().adopt(&Arc::new([("app".to_owned(), record)].into()));
         };
         share(false);
-        assert_eq!(users.unpinned(), []);
-        users.save(drop);
-        assert!(matches!(&users.unpinned()[..], [update] if update.name == "app" && update.configured));
+        assert_eq!(users.unpinned(|_, _, _| None), []);
+        let config = Config::check(nuthatch_config::Program::Server, &[]).0.unwrap();
+        users.save(Update::AclFile, &config, Ok::<_, ()>).unwrap();
+        assert!(
+            matches!(&users.unpinned(|_, _, _| None)[..], [update] if update.name == "app" && update.configured)
+        );
         share(true);
-        assert_eq!(users.unpinned(), []);
+        assert_eq!(users.unpinned(|_, _, _| None), []);
     }
 }

@@ -299,6 +299,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(progress::watch(Arc::clone(shared)).boxed());
     runtime.spawn(planner::plan(Arc::clone(shared)).boxed());
     runtime.spawn(MetadataHandle::new(shared).reconcile().boxed());
+    runtime.spawn(super::metadata::key_rotation::rotate(Arc::clone(shared)).boxed());
     runtime.spawn(replication::failover::beat(Arc::clone(shared)).boxed());
     runtime.spawn(replication::lease::clear_former_timeouts(Arc::clone(shared)).boxed());
     if let Some(target) = pending_join.as_deref().and_then(PeerAddress::parse) {
@@ -314,6 +315,7 @@ fn start_proxy_only(shared: &Arc<Shared>, seeds: Vec<PeerAddress>) {
     let runtime = &shared.runtime;
     shared.membership.set_will_join(true);
     runtime.spawn(proxy_only::stay_joined(Arc::clone(shared), seeds).boxed());
+    runtime.spawn(proxy_only::follow_access(Arc::clone(shared)).boxed());
     // A single source could be the primary that has frozen, and would delay the news of its successor.
     for parity in [0, 1] {
         runtime.spawn(follow::follow(Arc::clone(&shared.members), Some(parity)).boxed());

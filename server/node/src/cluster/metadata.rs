@@ -18,6 +18,7 @@ pub(crate) mod heartbeats;
 pub(crate) mod identity;
 pub(crate) mod import_marks;
 pub(crate) mod join;
+pub(crate) mod key_rotation;
 pub(crate) mod layout;
 pub(crate) mod majority;
 pub(crate) mod members;

@@ -9,7 +9,6 @@
 //! ([`nuthatch_engine::Context::sees_expired`]): the primary says when they go.
 
 use nuthatch_budget::Demand;
-use nuthatch_engine::Engine;
 use nuthatch_engine::libraries::{Conflicts, Edit};
 use nuthatch_proto::command_table::{
     CommandSpec, FindKeys, Flags, Handler, NodeCommand, Routing, TransactionCommand, keys,
@@ -29,8 +28,10 @@ use crate::admin::resolve::resolve;
 use crate::admin::text;
 use crate::ops::indexes;
 use crate::ops::libraries::{self, EditError};
+use crate::state::Node;
 use crate::state::deferral::{Deferral, Flow};
 use crate::sys::{clock, headroom};
+use crate::telemetry::log;
 use crate::telemetry::totals::Total;
 
 /// How long a command waits before it tries again, if a client's script is in its way.
@@ -107,7 +108,12 @@ impl Batch<'_> {
                     Err(unapplied) if known_only => {
                         applied.passed_over += 1;
                         self.env.thread.node.effects.feed.stop_relaying();
-                        tracing::warn!(reason = %unapplied, "Skipped a command from the primary");
+                        let reason = log::user_data(&unapplied);
+                        tracing::warn!(
+                            command = unapplied.command,
+                            reason,
+                            "Skipped a command from the primary"
+                        );
                     }
                     Err(unapplied) => return Err(Stuck::Command(unapplied)),
                 }
@@ -142,8 +148,10 @@ impl Batch<'_> {
         {
             return self.apply_one(&Request::alone(original.as_args()), original.as_args(), replies, edits);
         }
-        if request.spec.is_none() && indexes::import::skip_foreign(args) {
-            return Ok(false);
+        if request.spec.is_none()
+            && let Some(plain) = indexes::import::plain_command(args)
+        {
+            return self.apply_one(&Request::alone(plain.as_args()), plain.as_args(), replies, edits);
         }
         if let Some(edit) = Edit::parse(args) {
             let node = &self.env.thread.node;
@@ -174,7 +182,7 @@ impl Batch<'_> {
         }
         let own;
         let (args, slot) = if self.env.thread.node.in_cluster() {
-            match share(&self.env.thread.node.engine, spec, args)
+            match share(&self.env.thread.node, spec, args)
                 .map_err(|text| unapplied(Some(spec), args, text))?
             {
                 Share::All => (args, request.slot),
@@ -239,14 +247,17 @@ enum Share {
 
 /// What of a command is for a node of a cluster. What combines keys of several nodes is nobody's: a cluster has no such
 /// commands, whoever sends them.
-fn share(engine: &Engine, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &'static [u8]> {
+fn share(node: &Node, spec: &CommandSpec, args: Args<'_>) -> Result<Share, &'static [u8]> {
     // Messages would come once from each node that takes part.
     if matches!(spec.handler, Handler::Node(NodeCommand::Publish | NodeCommand::SPublish)) {
         return Ok(Share::None);
     }
     let places: Vec<usize> = keys(spec, args).map(Iterator::collect).unwrap_or_default();
-    let is_ours = |&&place: &&usize| args.get(place).is_some_and(|key| engine.serves(Slot::of_key(key)));
+    let is_ours = |&&place: &&usize| args.get(place).is_some_and(|key| node.engine.serves(Slot::of_key(key)));
     let ours = places.iter().filter(is_ours).count();
+    for key in places.iter().filter(|place| !is_ours(place)).filter_map(|&place| args.get(place)) {
+        node.role.left_out.lock().slots.insert(Slot::of_key(key));
+    }
     if ours == places.len() {
         Ok(Share::All)
     } else if ours == 0 {

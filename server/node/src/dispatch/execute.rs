@@ -5,6 +5,7 @@ use nuthatch_engine::{Conflict, Context, OnBusy, Report};
 use nuthatch_proto::command_table::{
     CommandSpec, DataCommand, Flags, Group, KeyspaceCommand, NodeCommand, Traits, keys,
 };
+use nuthatch_proto::item::FLUSH_ITEMS;
 use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
@@ -127,13 +128,22 @@ pub(super) fn keyspace(
         if route::lacks_its_shard(&batch.env, batch.engine) {
             return Err(Redirect::ClusterDown.into());
         }
+        if which == KeyspaceCommand::FlushDb && args.len() == 2 && args.at(1) == FLUSH_ITEMS.as_bytes() {
+            return Ok(super::flush_items::step(batch, reply)?);
+        }
         let report = batch.env.thread.node.engine.report(batch.env.on_busy);
-        let is_atomic = !matches!(batch.session.wait.progress, Some(Progress::Keys(_)))
-            && (which == KeyspaceCommand::SwapDb || report.wants_moment(batch.session.db, which));
+        let is_atomic = match &batch.session.wait.progress {
+            Some(Progress::Keys(keys)) => keys.moment.is_void(),
+            _ => which == KeyspaceCommand::SwapDb || report.wants_moment(batch.session.db, which),
+        };
         report.check().map_err(Unserved::Conflict)?;
         if which == KeyspaceCommand::Keys && !is_atomic {
             return Ok(super::keys::step(batch, args.at(1), reply));
         }
+        if which == KeyspaceCommand::DbSize && !is_atomic {
+            return Ok(super::keys::count(batch, reply));
+        }
+        batch.session.wait.progress.take_if(|progress| matches!(progress, Progress::Keys(_)));
         let flow = on_databases(&batch.env, batch.session, batch.engine, which, command, is_atomic, reply);
         Ok(if flow == Flow::Done && reply.outcome(begin) == Outcome::Done {
             after_keyspace(

@@ -153,7 +153,7 @@ fn may_miss_writes(node: &Node) -> bool {
 }
 
 /// Works on the data between the commands of clients; none if it may not be changed now.
-fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R) -> Option<R> {
+pub(super) fn between_commands<R>(thread: &Thread, work: impl FnOnce(&mut EngineSide) -> R) -> Option<R> {
     let node = &thread.node;
     let mut scratch = thread.scratch.borrow_mut();
     // Others are at work, or a script is: there will be another time.

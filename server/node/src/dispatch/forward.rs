@@ -93,8 +93,8 @@ pub(super) fn add(
     command: Command<'_>,
     position: usize,
 ) -> Result<Option<Flow>, Refusal> {
-    let (target, is_strict) = (target(env, session, settings, command)?, settings.proxy.strict_order);
-    let is_ordered = is_strict || matches!(target, Target::Ordered(_));
+    let target = target(env, session, settings, command)?;
+    let is_ordered = matches!(target, Target::Ordered(_));
     let (slot, mut kind) = match target {
         Target::Queue => return Ok(None),
         // A transaction needs the thread's execution guard.
@@ -150,6 +150,9 @@ pub(super) fn add(
         (None, None) => kind = parts.split_command(command),
         (Some(queue), Some(slot)) => parts.add_transaction(slot, queue.commands.iter()),
         (Some(queue), None) => kind = parts.split_transaction(&queue.commands),
+    }
+    for part in proxy.round.parts.all.iter_mut().skip(first + 1) {
+        part.continues_request = true;
     }
     if let Kind::Publish(_) = kind {
         proxy.published += 1;

@@ -1,10 +1,11 @@
-//! Runs a client's KEYS command in [steps](crate::state::stepper).
+//! Runs a client's KEYS and DBSIZE on a large database. Each describes the moment at which it began, while other commands go on.
+//! KEYS runs in [steps](crate::state::stepper).
 
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use nuthatch_budget::{RESERVED_FROM, Share};
-use nuthatch_engine::{KeysProgress, OnBusy};
+use nuthatch_engine::{Conflict, KeysProgress, Moment, OnBusy};
 use nuthatch_proto::memory::Purpose;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::resp::encode::REPLY_TOO_LARGE;
@@ -21,6 +22,7 @@ use crate::sys::{clock, headroom};
 
 const SLICE: Duration = Duration::from_micros(500);
 const FIRST_CAPACITY: usize = 4096;
+const JOURNAL_BYTES_MIN: usize = 1 << 20;
 
 /// In the thread's queue of scans, all KEYS commands count as alike.
 const SHAPE: u64 = 0;
@@ -31,18 +33,51 @@ enum Stop {
     NoMemory,
 }
 
+/// `None` if another thread is about to take the global lock.
+fn begin_moment(batch: &mut Batch<'_>, pattern: Option<&[u8]>) -> Option<Moment> {
+    let thread = batch.env.thread;
+    let now = batch.engine.context(thread, batch.env.now).now;
+    let bytes_max = (headroom::available() / 4).max(JOURNAL_BYTES_MIN);
+    let engine = &thread.node.engine;
+    engine.alone_to_read(&thread.seat, || engine.begin_moment(batch.session.db, now, pattern, bytes_max))
+}
+
+pub(super) fn count(batch: &mut Batch<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
+    let Some(moment) = begin_moment(batch, None) else { return batch.session.retry(Conflict::SUSPENDED) };
+    let node = &batch.env.thread.node;
+    let report = node.engine.report(batch.env.on_busy);
+    let count = report.count_keys(batch.session.db, &moment);
+    if let Err(conflict) = report.check() {
+        return batch.session.retry(conflict);
+    }
+    // Slots may have been shut while it went through them.
+    if node.pause.has_it_miss_slots(batch.env.now) {
+        return batch.session.retry(Condition::Unpaused);
+    }
+    // The client's next write may depend on any write that it has seen.
+    node.effects.log_all_writes();
+    reply.count(count);
+    Flow::Done
+}
+
 pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWriter<'_>) -> Flow {
     let began = clock::monotonic();
-    let mut keys = match batch.session.wait.progress.take() {
-        Some(Progress::Keys(keys)) => keys,
-        _ => Box::new(Keys {
+    let mut keys = if let Some(Progress::Keys(keys)) = batch.session.wait.progress.take() {
+        keys
+    } else {
+        let Some(moment) = begin_moment(batch, Some(pattern)) else {
+            return batch.session.retry(Conflict::SUSPENDED);
+        };
+        Box::new(Keys {
             stepper: Stepper::new(),
             progress: KeysProgress::new(batch.session.db),
+            moment,
             reply: Vec::new(),
             capacity: FIRST_CAPACITY,
             spent: Duration::ZERO,
-        }),
+        })
     };
+    keys.progress.commit(&keys.moment);
     let (progress_before, len_before) = (keys.progress, keys.reply.len());
     let mut outcome = Ok(true);
     while matches!(outcome, Ok(true)) && began.elapsed() < SLICE {
@@ -55,6 +90,8 @@ pub(super) fn step(batch: &mut Batch<'_>, pattern: &[u8], reply: &mut ReplyWrite
         outcome = Err(Stop::Wait(Condition::Unpaused));
     }
     let condition = match outcome {
+        // The next attempt takes the global lock instead.
+        _ if keys.moment.is_void() => Condition::Step,
         Ok(true) => Condition::Step,
         Err(Stop::Wait(condition)) => condition,
         Ok(false) => return answer(batch, &mut keys, reply),
@@ -112,7 +149,7 @@ fn advance(
     let (progress_before, reply_before) = (keys.progress, matches.mark());
     let has_more = keys
         .progress
-        .step(&batch.env.thread.node.engine, &cx, pattern, &mut matches)
+        .step(&batch.env.thread.node.engine, &cx, Some(&keys.moment), pattern, &mut matches)
         .map_err(|conflict| Stop::Wait(conflict.into()))?;
     if matches.written() > reply.remaining() {
         return Ok(false);

@@ -22,6 +22,7 @@ impl Batch<'_> {
         window: &mut Window,
         replies: &mut Vec<u8>,
     ) -> Option<(Turn, Vec<u8>)> {
+        self.refresh_renames(window);
         let (engine, db, limits) = (&self.env.thread.node.engine, self.session.db, self.limits());
         window.fill(buffer, 0, decoder, &limits, |slot, key| Some(engine.prefetch(db, slot, key)));
         window.requests().first()?;

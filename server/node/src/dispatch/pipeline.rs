@@ -58,6 +58,14 @@ impl Turn {
 }
 
 impl Batch<'_> {
+    /// Only a proxy-only node's renames change, because it follows the members'.
+    #[inline]
+    pub(super) fn refresh_renames(&self, window: &mut Window) {
+        if self.engine.settings.proxy.only {
+            window.renames = self.env.thread.node.users.renames.load_full();
+        }
+    }
+
     /// Runs the requests that begin at `buffer[*start..]` and moves `start` behind those that were run.
     pub(crate) fn run(
         &mut self,
@@ -68,6 +76,7 @@ impl Batch<'_> {
         replies: &mut Vec<u8>,
     ) -> Turn {
         self.env.thread.counters.batches.add(1);
+        self.refresh_renames(window);
         let turn = loop {
             let limits = self.limits();
             let engine = &self.env.thread.node.engine;
@@ -220,7 +229,7 @@ impl Batch<'_> {
         buffer: &[u8],
         position: usize,
     ) -> bool {
-        if let Some(slot) = forward::plain::slot(&self.env, self.session, &self.engine.settings, command)
+        if let Some(slot) = forward::plain::slot(&self.env, self.session, command)
             && let Some(encoding) = request.encoding(buffer)
             && authorize::passes(&self.env, self.session, command)
         {

@@ -15,6 +15,8 @@ use crate::state::session::Session;
 use crate::telemetry::counters;
 use crate::telemetry::totals::Total;
 
+const MSET_HINT: &str =
+    "; set proxy-split-transactions yes or preset cache if the command need not be atomic";
 const SPLIT_HINT: &str = ", or set proxy-split-transactions if the transaction need not be atomic";
 
 /// Counts the refusal, writes its error, and fails the client's open transaction.
@@ -39,7 +41,15 @@ pub(super) fn answer(
             spec.handler == Handler::Transaction(TransactionCommand::Exec)
                 || matches!(spec.routing, Routing::Split(_))
         }) && !settings.proxy.split_transactions;
-        refusal = Refusal::NeedsOneSlot(if may_split { SPLIT_HINT } else { "" });
+        let is_lone_mset =
+            spec.is_some_and(CommandSpec::sets_several_values) && session.multi.queue.is_none();
+        refusal = Refusal::NeedsOneSlot(if is_lone_mset {
+            MSET_HINT
+        } else if may_split {
+            SPLIT_HINT
+        } else {
+            ""
+        });
     } else if matches!(refusal, Refusal::Redirect(_)) && thread.node.is_plain(&session.client) {
         refusal = Refusal::Role(NO_CURRENT_DATA);
     }

@@ -69,7 +69,7 @@ pub(super) fn unalias(node: &Node, session: &Session, args: Args<'_>) -> Option<
         // The entry node has applied its own `rename-command`.
         return args.get(0).and_then(lookup).map(|_| args.into());
     }
-    match node.config.declared().renames.resolve(args) {
+    match node.users.renames.load().resolve(args) {
         Resolved::Alias(original) => Some(original),
         Resolved::Unchanged | Resolved::Removed => None,
     }

@@ -3,6 +3,7 @@
 //! A thread keeps one. It makes more only while scripts are suspended, and drops them afterwards.
 
 use std::cell::{Cell, RefCell};
+use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use super::refusal::Full;
 use crate::state::Node;
 use crate::sys::headroom::OnShortage;
 use crate::sys::memory::{BUDGET, account_scripts};
+use crate::sys::workers::RELEASED;
 use crate::sys::{allocator, headroom};
 
 /// How many scripts one thread has under way at most.
@@ -62,8 +64,20 @@ pub(super) struct Rules {
     pub(super) conflict: Option<Conflict>,
 }
 
+/// Whether a runner has the node's interpreter for libraries with state.
+#[derive(Default)]
+enum Stateful {
+    #[default]
+    NotBorrowed,
+    /// It is kept for a later call of the transaction.
+    Borrowed(Vm),
+    /// It is [`Runner::vm`].
+    InUse { own: Vm },
+}
+
 pub(super) struct Runner {
     pub(super) vm: Vm,
+    stateful: Stateful,
     pub(super) reservation: Reservation,
     pub(super) isolation: Isolation,
     pub(super) progress: Arc<Progress>,
@@ -84,18 +98,23 @@ impl Runners {
 
     /// None if all are in use; an error is a reply.
     pub(super) fn take(&self, node: &Node) -> Result<Option<Box<Runner>>, String> {
-        let runner = match self.idle.take() {
+        let mut runner = match self.idle.take() {
             Some(runner) => runner,
             None if self.has_spare() => Runner::new(node)?,
             None => return Ok(None),
         };
         self.in_use.set(self.in_use.get() + 1);
+        runner.vm.sync_json(&node.scripts);
         Ok(Some(runner))
     }
 
     pub(super) fn put(&self, mut runner: Box<Runner>, node: &Node) {
         self.in_use.set(self.in_use.get() - 1);
         runner.isolation = Isolation::Reservation;
+        runner.vm.sync_json(&node.scripts);
+        if runner.has_borrowed() {
+            runner.return_stateful(&node.scripts);
+        }
         if let Some(surplus) = self.idle.replace(Some(runner)) {
             surplus.vm.retire(&node.scripts);
             account_scripts(&node.scripts);
@@ -108,11 +127,50 @@ impl Runner {
     fn new(node: &Node) -> Result<Box<Self>, String> {
         Ok(Box::new(Self {
             vm: Vm::new().map_err(|error| format!("ERR the interpreter cannot start: {error}"))?,
+            stateful: Stateful::NotBorrowed,
             reservation: node.engine.reservation(),
             isolation: Isolation::Reservation,
             progress: node.scripts.running.register(),
             rules: Rules::default(),
         }))
+    }
+
+    /// Takes the node's interpreter for libraries with state, until the runner is put back. `false` if another has it.
+    #[cold]
+    pub(super) fn borrow_stateful(&mut self, scripts: &Scripts) -> bool {
+        let Ok(Some(vm)) = scripts.stateful.take() else { return false };
+        self.stateful = Stateful::Borrowed(vm);
+        true
+    }
+
+    #[cold]
+    fn return_stateful(&mut self, scripts: &Scripts) {
+        self.use_stateful(false, scripts);
+        if let Stateful::Borrowed(vm) = mem::take(&mut self.stateful) {
+            scripts.stateful.put(vm, scripts);
+            account_scripts(scripts);
+            RELEASED.notify_waiters();
+        }
+    }
+
+    /// Switches between the borrowed interpreter and the thread's own.
+    #[cold]
+    pub(super) fn use_stateful(&mut self, is_wanted: bool, scripts: &Scripts) {
+        self.vm.sync_json(scripts);
+        self.stateful = match (mem::take(&mut self.stateful), is_wanted) {
+            (Stateful::Borrowed(vm), true) => Stateful::InUse { own: mem::replace(&mut self.vm, vm) },
+            (Stateful::InUse { own }, false) => Stateful::Borrowed(mem::replace(&mut self.vm, own)),
+            (unchanged, _) => unchanged,
+        };
+        self.vm.sync_json(scripts);
+    }
+
+    pub(super) fn has_borrowed(&self) -> bool {
+        !matches!(self.stateful, Stateful::NotBorrowed)
+    }
+
+    pub(super) fn is_stateful(&self) -> bool {
+        matches!(self.stateful, Stateful::InUse { .. })
     }
 
     pub(super) fn limit_heap(&mut self, memory: &Rc<Meter>, settings: &Settings) {
@@ -135,7 +193,7 @@ impl Runner {
         source: Arc<Source>,
         scripts: &Scripts,
         retention: Retention,
-    ) -> Result<Rc<Script>, Vec<u8>> {
+    ) -> Result<Arc<Script>, Vec<u8>> {
         let _growth = allocator::exempt_growth();
         let script = self.vm.compile(source, scripts, retention);
         self.vm.report(scripts);
@@ -144,7 +202,7 @@ impl Runner {
     }
 
     #[cold]
-    pub(super) fn load_function(&mut self, name: &[u8], scripts: &Scripts) -> Result<Rc<Script>, Vec<u8>> {
+    pub(super) fn load_function(&mut self, name: &[u8], scripts: &Scripts) -> Result<Arc<Script>, Vec<u8>> {
         let _growth = allocator::exempt_growth();
         let function = self.vm.load_function(name, scripts);
         self.tidy(scripts);

@@ -59,6 +59,13 @@ impl Batch<'_> {
                 return Flow::Done;
             }
         };
+        if prepare::has_state(&self.env, &runner, command, args) {
+            if !runner.borrow_stateful(&thread.node.scripts) {
+                thread.runners.put(runner, &thread.node);
+                return self.session.retry(Blocker::StatefulInterpreter);
+            }
+            runner.use_stateful(true, &thread.node.scripts);
+        }
         // For ACL LOG, should a command of the script be denied.
         self.session.last_command = spec.index();
         let mut together = Some(thread.tap.gather());
@@ -149,6 +156,11 @@ impl Batch<'_> {
         args: Args<'_>,
         reply: &mut ReplyWriter<'_>,
     ) -> Flow {
+        if runner.has_borrowed() {
+            let scripts = &self.env.thread.node.scripts;
+            runner.use_stateful(false, scripts);
+            runner.use_stateful(prepare::has_state(&self.env, runner, command, args), scripts);
+        }
         if command == ScriptCommand::Load {
             load(self.env.thread, &self.engine.settings, runner, args, reply);
             return Flow::Done;
@@ -204,7 +216,7 @@ impl Batch<'_> {
         // Other threads would evict keys for the script's garbage.
         let _growth = allocator::exempt_growth();
         let executing = mem::replace(&mut self.session.executing, true);
-        let Runner { vm, reservation, progress, rules, isolation } = runner;
+        let Runner { vm, reservation, progress, rules, isolation, .. } = runner;
         let mut host = Commands::new(self, reservation, progress, rules, *isolation);
         let outcome = match invocation {
             Some(invocation) => vm.run(invocation, &mut host, reply),

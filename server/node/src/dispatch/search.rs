@@ -5,6 +5,7 @@
 //! each primary. A primary answers that with its encoded share.
 
 mod query;
+pub(crate) mod temporary;
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -232,7 +233,7 @@ fn begin(
         spec.name == "ft.dropindex" && args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"DD"));
     if author == Author::Primary && spec.flags.contains(Flags::WRITE) && !deletes_keys {
         thread.tap.log_writes();
-        indexes::import::replay(node, db, spec, args);
+        indexes::import::replay(node, db, spec, args)?;
         reply.ok();
         return Ok(None);
     }

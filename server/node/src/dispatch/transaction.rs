@@ -17,6 +17,7 @@
 
 use nuthatch_config::Settings;
 use nuthatch_engine::{Conflict, HeldBack, Transaction, Watching};
+use nuthatch_proto::command_table::ScriptCommand;
 use nuthatch_proto::command_table::{CommandSpec, Handler, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
@@ -279,6 +280,12 @@ impl<'a> Batch<'a> {
                 return Flow::Done;
             }
         };
+        // The transaction may also load such a library first. Under the global lock, no other call has that interpreter.
+        if queue.specs().any(|spec| {
+            matches!(spec.handler, Handler::Script(ScriptCommand::FCall | ScriptCommand::FCallRo))
+        }) {
+            runner.borrow_stateful(&thread.node.scripts);
+        }
         // What follows a suspended script runs without the connection's own session.
         let may_suspend =
             !self.engine.sees_expired && self.session.replies == Replies::On && queue.leaves_session_alone();

@@ -75,6 +75,7 @@ pub(crate) async fn wait_for_scripts(thread: &Thread, blocker: Blocker) -> bool 
         let lasts = match blocker {
             Blocker::Conflict(conflict) => node.engine.is_in_conflict(conflict),
             Blocker::Interpreters => !thread.runners.has_spare(),
+            Blocker::StatefulInterpreter => node.scripts.stateful.is_lent(),
             Blocker::GlobalLock if node.engine.has_suspended_scripts() => node.engine.is_draining(),
             Blocker::GlobalLock => {
                 if node.engine.is_draining() {

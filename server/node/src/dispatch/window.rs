@@ -5,6 +5,7 @@
 //! therefore alone in its window.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use nuthatch_acl::Renames;
 use nuthatch_engine::{Awaited, NewScore, Sought};
@@ -124,7 +125,7 @@ pub(crate) struct Window {
     /// How the latest request began, and what it asked for.
     latest: Option<(Head, Asked)>,
     /// Requests under these names count as unknown, and are resolved when they run.
-    pub(crate) renames: Renames,
+    pub(crate) renames: Arc<Renames>,
 }
 
 impl Window {

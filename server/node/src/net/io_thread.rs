@@ -98,7 +98,7 @@ impl IoThread {
             let mut thread = Thread::new(node, seed);
             thread.waiting = waiting;
             let thread = Rc::new(thread);
-            thread.scratch.borrow_mut().window.renames = thread.node.config.declared().renames.clone();
+            thread.scratch.borrow_mut().window.renames = thread.node.users.renames.load_full();
             let shown = (Arc::clone(&thread.counters), Arc::clone(&count));
             thread.node.telemetry.io_threads.lock().insert(index, shown);
             let runtime = runtime(Arc::clone(&thread.gather));
@@ -168,6 +168,9 @@ async fn serve(
         spawn_local(async move { own.waiting.hasten(&handle.replication().reign).await });
     }
     let links = Links::start(&thread, index, connection::spawn_forwarded);
+    if index == 0 {
+        spawn_local(super::temporary_indexes::expire(Rc::clone(&thread), links.clone()));
+    }
     let connections =
         Rc::new(Connections { thread: Rc::clone(&thread), links, count, destination: RefCell::default() });
     while let Some(message) = incoming.recv().await {

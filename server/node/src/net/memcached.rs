@@ -15,9 +15,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use nuthatch_acl::PasswordHash;
 use nuthatch_budget::{RESERVED_FROM, Share};
-use nuthatch_memcached::{Codec, Counter, Host, Progress, Recognized, StatsGroup};
+use nuthatch_memcached::{Codec, Counter, Host, Progress, StatsGroup};
 use nuthatch_proto::item::Header;
 use tokio::io::{AsyncRead, ReadBuf};
 
@@ -42,17 +41,8 @@ impl Host for Thread {
         stats(&self.node, group)
     }
 
-    fn recognize(&self, user: &[u8], password: &[u8]) -> Recognized {
-        let users = &self.node.users;
-        // A proxy-only node does not know the users in the members' files.
-        let has_others = || self.node.config.settings().proxy.only || users.count() > 1 || !users.is_open();
-        match users.get(user) {
-            Some(user) if user.is_nopass() => Recognized::User,
-            Some(user) if user.passwords().contains(&PasswordHash::of(password)) => Recognized::Password,
-            Some(_) => Recognized::WrongPassword,
-            None if has_others() => Recognized::OtherUsers,
-            None => Recognized::Nothing,
-        }
+    fn has_logins(&self) -> bool {
+        self.node.users.count() > 1 || !self.node.users.is_open()
     }
 }
 

@@ -29,6 +29,7 @@ use crate::cluster::metadata::propose::ProposeError;
 use crate::cluster::shard::reign::UNCERTAIN;
 use crate::effects::log::EffectLog;
 use crate::state::Node;
+use crate::state::role::left_out::{Idle, LeftOut, Untaken};
 use crate::state::role::{Phase, Primary};
 
 const NOT_PRIMARY: &str = "ERR Only a primary can import keys. Send this command to the shard's primary";
@@ -75,6 +76,12 @@ pub(crate) fn held_replid(node: &Node) -> Option<String> {
     property::imported_replid(&view.topology, own_shard(&view)?.id)
         .filter(|_| !view.has_part)
         .map(str::to_owned)
+}
+
+/// Fails if the source has sent keys that no shard takes.
+pub(crate) fn check_left_out(node: &Node, idle: Idle) -> Result<(), Untaken> {
+    let Some(view) = node.cluster.as_ref().map(MetadataHandle::view) else { return Ok(()) };
+    own_shard(&view).map_or(Ok(()), |shard| node.role.left_out.lock().check(&view.topology, shard.id, idle))
 }
 
 /// The shard that this node is the primary of.
@@ -199,6 +206,15 @@ pub(crate) async fn begin(
 }
 
 pub(crate) async fn stop(node: &Node, cluster: &MetadataHandle) -> Result<&'static str, String> {
+    // An operator who stops a halted import accepts its keys.
+    if source(&cluster.view()).is_some() && node.role.is_linked() {
+        // This node may not have heard of the other shards' imports yet.
+        cluster.commit(vec![Property::Barrier.into()]).await.map_err(|error| error.to_string())?;
+        if let Err(untaken) = check_left_out(node, Idle::TakesNothing) {
+            *node.role.left_out.lock() = LeftOut::default();
+            return Err(format!("ERR {untaken}. Repeat the command to stop without those keys"));
+        }
+    }
     agree(node, cluster, None).await?;
     node.role.stand_alone();
     // From then on nothing of it can come any more.

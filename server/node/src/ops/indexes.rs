@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use nuthatch_cluster::topology::{Property, Rejected, Topology, TopologyChange, property};
+use nuthatch_cluster::topology::{ClusterVersion, Property, Rejected, Topology, TopologyChange, property};
 use nuthatch_engine::record;
 use nuthatch_search::{Definitions, Edit, Error, Growth, Schema};
 
@@ -136,6 +136,12 @@ async fn update(
         let mut new = old.clone();
         new.remove_dangling_aliases();
         change(&mut new).map_err(|error| ProposeError::Rejected(Rejected::Other(error.to_string())))?;
+        if topology.version() < ClusterVersion::V9
+            && new.iter().any(|(_, schema)| schema.idle_timeout().is_some())
+        {
+            let reason = "ERR TEMPORARY needs cluster version 9; finish the upgrade first";
+            return Err(ProposeError::Rejected(Rejected::Other(reason.to_owned())));
+        }
         Ok::<_, ProposeError>(proposals(&old, &new))
     };
     if cluster.update(plan).await? {

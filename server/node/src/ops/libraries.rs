@@ -16,7 +16,9 @@ use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::propose::ProposeError;
 use crate::state::Node;
 use crate::state::libraries::LibraryStore;
+use crate::sys::memory::account_scripts;
 use crate::sys::{allocator, headroom};
+use crate::telemetry::log;
 
 /// What the code of a library may use however short memory is.
 const HEAP_MIN: usize = 8 << 20;
@@ -62,13 +64,15 @@ fn prepare(node: &Node, changes: &[LibraryUpdate], conflicts: Conflicts) -> Resu
         if !is_accepted {
             return Err(EditError::Code(error));
         }
-        tracing::error!(library, error, "A function library did not load properly");
+        tracing::error!(library, error = log::user_data(&error), "A function library did not load properly");
     }
     Ok(update)
 }
 
 fn commit(node: &Node, store: &mut LibraryStore, changes: &[LibraryUpdate], update: Update) {
     node.scripts.functions.update(update);
+    node.scripts.stateful.free_deleted(&node.scripts);
+    account_scripts(&node.scripts);
     changes.iter().for_each(|(name, code)| store.libraries.set(name, code.clone()));
 }
 
@@ -117,7 +121,26 @@ pub(crate) fn apply(node: &Node, edit: &Edit, conflicts: Conflicts) -> Result<()
         node.effects.feed.append(&mut unit);
     }
     commit(node, &mut store, &changes, update);
+    reset_state(node, &mut store, edit, &changes);
     Ok(())
+}
+
+/// A library that an edit loads with the code that it had is no change, but loses its state on this node.
+fn reset_state(node: &Node, store: &mut LibraryStore, edit: &Edit, changes: &[LibraryUpdate]) {
+    let (Edit::Load(loaded, _) | Edit::Restore(loaded, _)) = edit else { return };
+    let mut repeated = Vec::new();
+    for (name, code) in loaded.iter() {
+        let has_state =
+            node.scripts.functions.catalog().libraries.get(name).is_some_and(|library| library.has_state);
+        let is_unchanged =
+            store.libraries.get(name) == Some(code) && changes.iter().all(|(other, _)| other != name);
+        if has_state && is_unchanged {
+            repeated.push((name.to_owned(), store.libraries.get(name).cloned()));
+        }
+    }
+    if !repeated.is_empty() {
+        publish(node, store, &repeated);
+    }
 }
 
 /// Edits the libraries of the cluster, and waits until the members that can be reached have the result.
@@ -127,7 +150,7 @@ pub(crate) async fn propose(
     edit: &Edit,
     conflicts: Conflicts,
 ) -> Result<(), EditError> {
-    let mut outcome = Ok(());
+    let mut outcome = Ok(Vec::new());
     let plan = async |topology: &Topology| {
         // If this finds newer libraries than those of `topology`, the proposal is rejected.
         refresh(node);
@@ -135,7 +158,7 @@ pub(crate) async fn propose(
         let next = next.and_then(|changes| prepare(node, &changes, conflicts).map(|_| changes));
         // A refusal is proposed too, without updates: this node may not have heard of the last edit yet.
         let updates = next.as_ref().cloned().unwrap_or_default();
-        outcome = next.map(drop);
+        outcome = next;
         Ok::<_, EditError>([vec![TopologyChange::SetLibraries {
             expected: topology.libraries().revision,
             updates,
@@ -144,10 +167,11 @@ pub(crate) async fn propose(
     cluster.update(plan).await?;
     refresh(node);
     let is_repeat = matches!(edit, Edit::Delete(name) if node.libraries.lock().take_deletion(name));
-    if outcome.is_ok() {
+    if let Ok(changes) = &outcome {
+        reset_state(node, &mut node.libraries.lock(), edit, changes);
         cluster.await_members().await;
     }
-    if is_repeat { Ok(()) } else { outcome }
+    if is_repeat { Ok(()) } else { outcome.map(drop) }
 }
 
 /// Catches up with the topology, on a cluster node.

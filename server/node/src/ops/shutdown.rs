@@ -54,6 +54,15 @@ pub(crate) fn abort(node: &Node) -> Abort {
     }
 }
 
+/// Whether `safe` forbids the shutdown, because this node is a primary with slots.
+pub(crate) fn is_unsafe(node: &Node, wish: Wish) -> bool {
+    let Some(cluster) = node.cluster.as_ref().filter(|_| wish.safe && !wish.force) else { return false };
+    let view = cluster.view();
+    view.topology
+        .shard_of(view.me)
+        .is_some_and(|shard| shard.primary.node == view.me && view.topology.has_slots(shard.id))
+}
+
 /// Whether there is something to do before the node stops.
 pub(crate) fn takes_time(node: &Node, wish: Wish) -> bool {
     saves(node, wish) || waits_for_replicas(node, wish)
@@ -87,6 +96,11 @@ fn shutdown_wait(node: &Node) -> u64 {
 
 /// Ends the node, but not at once if its cluster needs it: orchestrators do not know the shards.
 pub(crate) async fn on_signal(node: Arc<Node>, wish: Wish) {
+    if is_unsafe(&node, wish) {
+        return tracing::error!(
+            "Not shutting down: `safe` is set, and this node is a primary with slots. Fail over first"
+        );
+    }
     if let Some(cluster) = &node.cluster {
         stay_while_needed(&node, cluster, wish).await;
         cluster.mark_exiting();

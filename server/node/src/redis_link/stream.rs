@@ -27,13 +27,15 @@ use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::{READ_LEN, Thread};
 use crate::dispatch::{Batch, Window};
 use crate::effects::Effects;
-use crate::ops::indexes;
 use crate::ops::libraries::{self, EditError};
+use crate::ops::{import, indexes};
 use crate::state::Node;
 use crate::state::role::Phase;
+use crate::state::role::left_out::{Idle, Untaken};
 use crate::state::session::Session;
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
+use crate::telemetry::log;
 use crate::transport::outgoing;
 
 /// Why the stream is over.
@@ -54,9 +56,12 @@ pub(super) enum Over {
     /// The cluster does not take the primary's function libraries.
     #[error("cannot import the function libraries: {0}")]
     Libraries(EditError),
-    /// The cluster has not decided on the primary's search indexes.
+    /// The cluster has not taken the primary's search indexes.
     #[error("cannot import the search indexes: {0}")]
     Indexes(ProposeError),
+    /// No shard takes some of the source's keys.
+    #[error(transparent)]
+    LeftOut(#[from] Untaken),
     /// It takes nothing in any more.
     #[error(transparent)]
     Resigned(#[from] Resigned),
@@ -82,7 +87,10 @@ pub(super) fn propose_edits(node: &Node, wire: &mut Wire<'_>, place: &mut Place)
         match wire.finish(libraries::propose(node, cluster, edit, Conflicts::Overwrite))? {
             Ok(()) => {}
             Err(error) if may_skip && !matches!(error, EditError::Undecided(_)) => {
-                tracing::warn!(reason = %error, "Skipped function libraries from the primary");
+                tracing::warn!(
+                    reason = log::user_data(&error),
+                    "Skipped function libraries from the primary"
+                );
                 node.role.standing().passed_over += 1;
             }
             Err(error) => return Err(Over::Libraries(error)),
@@ -221,7 +229,8 @@ impl Reading<'_, '_, '_> {
         Duration::from_secs(self.thread.node.config.settings().replication.timeout)
     }
 
-    fn acknowledge(&mut self, pulse: &mut Pulse) -> Result<(), Broken> {
+    fn acknowledge(&mut self, pulse: &mut Pulse) -> Result<(), Over> {
+        import::check_left_out(&self.thread.node, Idle::MayBegin)?;
         self.acknowledged = self.place.position.offset;
         let offset = self.acknowledged.to_string();
         let synced = self.synced_offset().map(|synced| synced.to_string());

@@ -9,14 +9,13 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use nuthatch_config::{Program, Settings, option};
+use nuthatch_config::{DEFAULT_SAVE_POINTS, Program, Settings, option};
 use nuthatch_storage::{Loader, Origin, follow_links, remove_unfinished, remove_unfinished_of};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
 
 use super::StartError;
 use crate::effects::disk::ownership::SharedFile;
-use crate::ops::indexes;
 use crate::ops::save::{self, Purpose};
 use crate::ops::{self, append_log, libraries};
 use crate::state::Node;
@@ -29,9 +28,6 @@ use crate::sys::clock;
 const BACKGROUND_FROM: u64 = 4 << 20;
 const POLL_PERIOD: Duration = Duration::from_millis(1);
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
-
-/// The default of `save` in Redis.
-pub(crate) const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 
 /// The load at startup; `None` if it has finished.
 pub(super) struct Loading(Option<oneshot::Receiver<Result<(), StartError>>>);
@@ -74,11 +70,16 @@ impl Loading {
     }
 }
 
-/// Not an error, because a node may serve a snapshot from a read-only volume, or get another `dir` later.
-pub(super) fn warn_if_unwritable(settings: &Settings) {
-    if let Err(problem) = permissions::check_directories(settings) {
-        tracing::warn!(%problem, "This node cannot store its data, and will lose all writes when it stops");
+/// The node would accept writes until its first save point, and then lose them.
+pub(super) fn check_writable(settings: &Settings) -> Result<(), StartError> {
+    let Err(problem) = permissions::check_directories(settings) else { return Ok(()) };
+    let tolerates_errors =
+        !settings.save_points.is_empty() && !settings.persistence.stop_writes_on_save_error;
+    if !tolerates_errors {
+        return Err(StartError::Unwritable(problem));
     }
+    tracing::warn!(%problem, "This node cannot store its data, and will lose all writes when it stops");
+    Ok(())
 }
 
 fn panicked() -> StartError {
@@ -106,7 +107,6 @@ fn load(node: &Node) -> Result<(), StartError> {
         *node.persistence.redis_log.lock() = RedisLog::find(&settings);
     }
     let source = load::load(&node.engine, &node.effects, &settings, renames, &node.persistence.loading)?;
-    indexes::import::log_foreign(&node.engine.take_skipped_indexes().foreign);
     if let Some(Source { loaded, .. }) = &source {
         let elapsed_ms = began.elapsed().as_millis();
         tracing::info!(keys = loaded.keys, expired = loaded.expired, elapsed_ms, "DB loaded from disk");
@@ -138,7 +138,7 @@ fn look_after_dump(node: &Node, settings: &Settings, source: Option<&Source>) {
     let is_temporary = node.effects.disk.log.is_temporary() && !settings.persistence.appendonly;
     match source {
         Some(source) if source.path == path || is_temporary => {
-            // Otherwise every restart would return to this file.
+            // Under `preset cache`, every restart would otherwise return to this file.
             if !node.config.settings().persistence.has_save_setting
                 && node.effects.disk.files.check_snapshot(&path).is_ok()
             {
@@ -151,10 +151,8 @@ fn look_after_dump(node: &Node, settings: &Settings, source: Option<&Source>) {
             return tracing::info!(%file, "Not loading the snapshot because the append log takes precedence");
         }
         Some(_) => tracing::warn!(%file, "Not loading the snapshot because the append log takes precedence"),
-        None => tracing::warn!(
-            %file,
-            "Not loading the snapshot because it belongs to no shard. Use `nuthatch restore` to add its keys to a cluster."
-        ),
+        // It has no keys, or the start would have failed.
+        None => return,
     }
     *node.persistence.unloaded_dump.lock() = path.canonicalize().ok();
 }

@@ -5,12 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nuthatch_cluster::topology::TopologyChange;
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
 use crate::clients::pubsub::Pubsub;
-use crate::clients::users::Users;
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::metadata::View;
 use crate::net::balancer::Balancer;
@@ -99,6 +97,9 @@ pub(crate) async fn watch(node: &Arc<Node>, threads: &[IoThread]) {
             }
             node.clients.kill_over_limit();
             node.cursors.review();
+            if node.engine.definitions().iter().any(|(_, schema)| schema.idle_timeout().is_some()) {
+                node.temporary_indexes.notify_one();
+            }
             if let Some(cluster) = &node.cluster
                 && node.engine.is_passive()
                 && has_listeners(node)
@@ -129,18 +130,5 @@ pub(crate) async fn sweep_shard_channels(pubsub: &Pubsub, mut views: watch::Rece
         let view = Arc::clone(&views.borrow_and_update());
         let mine = view.topology.node(view.me).map(|node| node.shard);
         pubsub.sweep(|slot| view.topology.owner(slot).is_some_and(|shard| Some(shard.id) == mine));
-    }
-}
-
-/// Tells the cluster which shared users are in this node's files. It would otherwise forget their deletion in time, and a
-/// restart would bring them back.
-pub(crate) async fn pin_users(users: &Users, cluster: &MetadataHandle) {
-    loop {
-        let updates = users.unpinned();
-        if !updates.is_empty() {
-            // The next round retries after a conflict or an election.
-            let _ = cluster.commit(vec![TopologyChange::SetUsers { updates }]).await;
-        }
-        sleep_until(timer::next_second()).await;
     }
 }

@@ -77,6 +77,8 @@ pub(crate) enum Blocker {
     GlobalLock,
     /// The suspended scripts that have all interpreters of the thread.
     Interpreters,
+    /// Another call has the one interpreter of the libraries with state.
+    StatefulInterpreter,
 }
 
 impl From<Blocker> for Condition {

@@ -9,6 +9,7 @@
 //! what is. While all data is being replaced next to nothing is answered (LOADING): that begins and ends while no thread
 //! has a turn, so no command sees a part.
 
+pub(crate) mod left_out;
 mod standing;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -77,6 +78,7 @@ pub(crate) struct Role {
     pub(crate) awaits_indexes: AtomicBool,
     /// The primary's edits of search indexes that the cluster has yet to commit, each with its database.
     pub(crate) index_edits: Mutex<Vec<(usize, nuthatch_search::Edit)>>,
+    pub(crate) left_out: Mutex<left_out::LeftOut>,
 }
 
 impl Role {
@@ -94,6 +96,7 @@ impl Role {
             is_loading_aside: AtomicBool::new(false),
             awaits_indexes: AtomicBool::new(true),
             index_edits: Mutex::default(),
+            left_out: Mutex::default(),
         }
     }
 

@@ -1,21 +1,22 @@
 //! Chooses the files to load at startup, and loads them.
 //!
 //! With `appendonly` the append log comes first, then an append-only file of Redis, then dump.rdb. A temporary
-//! append log comes first without `appendonly` too. A file that is passed over
-//! is logged, and stops the start if another server wrote it after the node's own files. One that cannot be read stops
-//! the start, because running without it would end in overwriting it.
+//! append log comes first without `appendonly` too. A file that is passed over is logged. It stops the start if another
+//! server wrote it after the node's own files, or if the node would serve an empty store in its place. One that cannot be
+//! read stops the start, because running without it would end in overwriting it.
 
 mod foreign_files;
 pub(super) mod redis_aof;
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use nuthatch_acl::Renames;
 use nuthatch_cluster::replication::disk::DiskCopy;
 use nuthatch_config::Settings;
-use nuthatch_engine::{Engine, Loaded, NoEffects};
+use nuthatch_engine::{Engine, LoadError, Loaded, NoEffects, RdbReader};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{
@@ -40,6 +41,10 @@ const LIMIT_PER_THREAD: u64 = 128 << 20;
 
 const REPLACE_FILE: &str = "move the file away to start without its data, or put a good copy in its place";
 
+pub(crate) const SKIP_INDEXES: &str =
+    "to take the keys without them, set `replica-skip-unsupported yes`, and create them again afterwards";
+pub(crate) const SKIPPED_INDEXES: &str = "Skipped search definitions. Create them again after the move";
+
 /// A file cannot be loaded. `Display` says what to do about it.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot load {}: {reason}", path.display())]
@@ -60,6 +65,13 @@ impl CannotLoad {
 
     fn dump(path: &Path, error: impl std::fmt::Display) -> Self {
         Self::new(path, error, Some(REPLACE_FILE))
+    }
+
+    /// The keys of a standalone server, or of Redis, on a cluster node.
+    fn of_no_shard(path: &Path) -> Self {
+        let reason = "its keys belong to no shard of this cluster. Start without `cluster-enabled yes` to serve them. To \
+                      move them in, start the cluster in another `dir`, and use `nuthatch restore` or CLUSTER IMPORT";
+        Self { path: path.to_owned(), reason: reason.to_owned() }
     }
 
     fn log(nuthatch_storage::Error { path, problem }: nuthatch_storage::Error) -> Self {
@@ -114,6 +126,12 @@ pub(crate) fn load(
             return load_log(&loader, effects, settings);
         }
         match Directory::check_unused(&directory).and_then(|()| owner(settings).check(&directory)) {
+            // The first save would set it aside.
+            Ok(()) if !settings.save_points.is_empty() && !settings.dump_path().exists() => {
+                let reason = "appendonly is off, and there is no snapshot. Start with `appendonly yes` to use its data, or \
+                              move it away to start empty";
+                return Err(CannotLoad { path: directory, reason: reason.to_owned() });
+            }
             Ok(()) => tracing::warn!(
                 directory = %directory.display(),
                 "Not loading the append log because appendonly is off. Restart with `appendonly yes` to use its data."
@@ -133,8 +151,11 @@ pub(crate) fn load(
     if let Some(aof) = RedisAof::find(settings) {
         if let Some(reason) = reason_to_skip_redis_aof(settings) {
             tracing::warn!(file = %aof.path.display(), reason, "Not loading the append-only file of Redis");
+        } else if settings.cluster.enabled {
+            return Err(CannotLoad::of_no_shard(&aof.path));
         } else {
             let libraries = aof.load(&loader, renames, settings.persistence.load_truncated)?;
+            check_foreign_indexes(engine, settings, &aof.path)?;
             let loaded = Loaded { keys: count_keys(engine), libraries, ..Loaded::default() };
             return Ok(Some(Source { path: aof.path, loaded, position: None }));
         }
@@ -145,8 +166,6 @@ pub(crate) fn load(
 fn reason_to_skip_redis_aof(settings: &Settings) -> Option<&'static str> {
     if !settings.persistence.appendonly {
         Some("appendonly is off")
-    } else if settings.cluster.enabled {
-        Some("it belongs to no shard of this cluster")
     } else {
         let is_ours = Loader::origin(&settings.dump_path()).is_ok_and(|origin| origin != Origin::Foreign);
         is_ours.then_some("Nuthatch has saved a snapshot here since")
@@ -185,12 +204,7 @@ fn load_log(
     }
     let keys = count_keys(loader.engine);
     if position.is_none() && in_cluster && (keys > 0 || !recovered.loaded.libraries.is_empty()) {
-        tracing::warn!(directory = %path.display(), "Not using the append log because it belongs to no shard");
-        effects
-            .clock
-            .with_context(&NoEffects, |cx| Slot::all().for_each(|slot| loader.engine.clear_slot(cx, slot)));
-        effects.log.restart(ReplicationOffset(0));
-        return Ok(None);
+        return Err(CannotLoad::of_no_shard(&path));
     }
     match Owner::of(&path) {
         None => tracing::info!("The append log names no owner. It now belongs to this appendfilename."),
@@ -230,7 +244,9 @@ fn load_dump(
         Ok(Origin::Plain | Origin::Foreign) | Err(_) => None,
     };
     if in_cluster && position.as_ref().is_none_or(|position| position.label.is_empty()) {
-        return Ok(None);
+        // A node that has not joined a shard yet saves an empty snapshot.
+        let is_empty = is_empty_snapshot(&path).map_err(|error| CannotLoad::dump(&path, error))?;
+        return if is_empty { Ok(None) } else { Err(CannotLoad::of_no_shard(&path)) };
     }
     tracing::info!(file = %path.display(), bytes = size, "Loading the snapshot");
     rdb_version::check_file(&path);
@@ -244,10 +260,12 @@ fn load_dump(
         loaded
     } else {
         let file = loader.progress.open(&path).map_err(|error| CannotLoad::dump(&path, error))?;
-        effects
+        let loaded = effects
             .clock
             .with_context(&NoEffects, |cx| loader.engine.load(cx, file))
-            .map_err(|error| CannotLoad::dump(&path, error))?
+            .map_err(|error| CannotLoad::dump(&path, error))?;
+        check_foreign_indexes(loader.engine, settings, &path)?;
+        loaded
     };
     let position = position.filter(|_| in_cluster);
     if let Some(position) = &position {
@@ -258,6 +276,21 @@ fn load_dump(
         effects.disk.set_saved(ReplicationOffset(position.offset));
     }
     Ok(Some(Source { path, loaded, position }))
+}
+
+/// Fails if the file that was just loaded has search definitions of Redis or Valkey, unless they may be left out.
+fn check_foreign_indexes(engine: &Engine, settings: &Settings, path: &Path) -> Result<(), CannotLoad> {
+    let Err(error) = engine.take_skipped_indexes().foreign.check() else { return Ok(()) };
+    if !settings.replication.skip_unsupported {
+        return Err(CannotLoad::new(path, error, Some(SKIP_INDEXES)));
+    }
+    tracing::warn!(reason = %error, "{SKIPPED_INDEXES}");
+    Ok(())
+}
+
+fn is_empty_snapshot(path: &Path) -> Result<bool, LoadError> {
+    let mut reader = RdbReader::new(BufReader::new(File::open(path)?))?;
+    Ok(reader.next_key()?.is_none() && reader.libraries().is_empty())
 }
 
 fn continue_at(effects: &Effects, offset: u64) {

@@ -10,7 +10,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 
-/// Fails, with the remedy, if the node would store data in a directory that it cannot write.
+/// Fails, with the remedies, if the node would store data in a directory that it cannot write.
 pub(crate) fn check_directories(settings: &Settings) -> Result<(), String> {
     if settings.proxy.only {
         return Ok(());
@@ -30,7 +30,14 @@ pub(crate) fn check_directories(settings: &Settings) -> Result<(), String> {
     }
     for directory in directories {
         if let Some(remedy) = remedy(directory, Access::WRITE_OK | Access::EXEC_OK) {
-            return Err(format!("the data directory {} is not writable: {remedy}", directory.display()));
+            // A cluster node always stores its identity.
+            let alternative = if settings.cluster.enabled {
+                ""
+            } else {
+                ". To store nothing, set `save \"\"` and `appendonly no`"
+            };
+            let directory = directory.display();
+            return Err(format!("the data directory {directory} is not writable: {remedy}{alternative}"));
         }
     }
     Ok(())

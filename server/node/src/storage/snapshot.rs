@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use nuthatch_budget::{ProcessState, Share};
 use nuthatch_config::Settings;
+use nuthatch_engine::RdbVersion;
 use nuthatch_engine::libraries::Libraries;
 use nuthatch_engine::{Engine, INDEXES_FIELD, Outline};
 use nuthatch_proto::REDIS_VERSION;
@@ -63,8 +64,7 @@ pub(crate) struct Contents {
     pub(crate) history_time: Option<Timestamp>,
     /// Where the data stands in the command stream.
     pub(crate) stream: Option<backlog::Position>,
-    /// A replica is to read it that knows the format of Valkey 9.
-    pub(crate) for_valkey: bool,
+    pub(crate) version: RdbVersion,
     /// The standby checkpoints, for a file with a position.
     pub(crate) checkpoints: Option<String>,
 }
@@ -334,10 +334,8 @@ fn begin<W: Write>(file: W, outline: &Outline, contents: &Contents) -> io::Resul
     fields.extend(contents.history_time.map(|_| HISTORY_FIELD));
     let clock = contents.position.as_ref().map(|_| contents.clock.to_string());
     fields.extend(clock.as_deref().map(|reading| (ClockReading::FIELD, reading)));
-    let outline = Outline { libraries: contents.libraries.clone(), ..outline.clone() };
-    if contents.for_valkey {
-        return SnapshotWriter::for_valkey(file, &outline, &fields);
-    }
+    let outline =
+        Outline { libraries: contents.libraries.clone(), version: contents.version, ..outline.clone() };
     SnapshotWriter::new(file, &outline, &fields, contents.position.as_ref())
 }
 

@@ -10,6 +10,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
 use nuthatch_config::{Config, LogFormat, LogLevel};
@@ -70,6 +71,21 @@ pub(crate) fn set_level(level: LogLevel) {
 
 pub(crate) fn set_format(format: LogFormat) {
     *FORMAT.lock() = format;
+}
+
+static HIDES_USER_DATA: AtomicBool = AtomicBool::new(true);
+
+pub(crate) fn hide_user_data(hides: bool) {
+    HIDES_USER_DATA.store(hides, Ordering::Relaxed);
+}
+
+/// What the log may show of a text that can contain keys or values.
+pub(crate) fn user_data(text: &dyn fmt::Display) -> String {
+    if HIDES_USER_DATA.load(Ordering::Relaxed) {
+        "*redacted* (hide-user-data-from-log)".to_owned()
+    } else {
+        text.to_string()
+    }
 }
 
 /// Warns that an option is ignored, with the consequence if it does more than tune Redis.

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nuthatch_cluster::topology::Topology;
+use nuthatch_cluster::topology::{Topology, property};
 use nuthatch_config::Settings;
 use nuthatch_proto::rpc::{PeerCredentials, PeerLogin};
 use parking_lot::RwLock;
@@ -24,6 +24,9 @@ const CREDENTIALS_HEADER: &str = "nuthatch-credentials-bin";
 pub(crate) const MEMBER_HEADER: &str = "nuthatch-member";
 /// Present unless a call is [`with_logins`], which may be none.
 const NO_LOGIN_HEADER: &str = "nuthatch-no-login";
+
+/// The refusal of a caller that has only a retired member key.
+pub(crate) const OUTDATED_KEY: &str = "this member key was retired; joining needs a password";
 
 /// `masterauth` and `requirepass`.
 pub(crate) const LOGINS_MAX: usize = 2;
@@ -118,7 +121,10 @@ pub(crate) struct Credentials(Arc<RwLock<Current>>);
 struct Current {
     options: Arc<AuthOptions>,
     member_key: Bytes,
+    rotated_keys: Vec<Bytes>,
     has_peers: bool,
+    /// A member has refused those keys as outdated, so every call carries the logins until they change.
+    is_outdated: bool,
 }
 
 impl fmt::Debug for Credentials {
@@ -138,16 +144,32 @@ impl Credentials {
 
     pub(crate) fn set_membership(&self, topology: &Topology, is_proxy_only: bool) {
         let mut current = self.0.write();
-        current.member_key = Bytes::copy_from_slice(&topology.member_key().0);
+        current.member_key = Bytes::copy_from_slice(&topology.origin().0);
+        let keys = property::member_keys(topology).into_iter().flat_map(|keys| [keys.current, keys.previous]);
+        let keys = Vec::from_iter(keys.map(|key| Bytes::copy_from_slice(&key.0)));
+        current.is_outdated &= current.rotated_keys == keys && topology.nodes().len() > 1;
+        current.rotated_keys = keys;
         // A proxy-only node that outlives its cluster must not keep the seeds from founding another.
         current.has_peers = topology.nodes().len() > 1 && !is_proxy_only;
     }
 
+    /// A node that has missed a whole rotation, such as a forgotten one, must still learn what has become of it.
+    pub(super) fn note_refusal(&self, status: &Status) {
+        if status.message() == OUTDATED_KEY {
+            self.0.write().is_outdated = true;
+        }
+    }
+
     /// What members are shown.
     pub(crate) fn presented(&self) -> Presented {
-        let Current { options, member_key, .. } = &*self.0.read();
+        let Current { options, member_key, rotated_keys, .. } = &*self.0.read();
         let alternate_secret = options.alternate_secret.shown();
-        let rest = PeerCredentials { alternate_secret, member_key: member_key.clone(), logins: Vec::new() };
+        let rest = PeerCredentials {
+            alternate_secret,
+            member_key: member_key.clone(),
+            rotated_keys: rotated_keys.clone(),
+            logins: Vec::new(),
+        };
         Presented::from_handshake(options.secret.shown(), rest)
     }
 }
@@ -159,7 +181,8 @@ impl Interceptor for Credentials {
             request.metadata_mut().insert(MEMBER_HEADER, MetadataValue::from_static("1"));
         }
         let mut presented = self.presented();
-        if presented.secret.is_empty() && request.extensions().get::<WithLogins>().is_some() {
+        let needs_logins = request.extensions().get::<WithLogins>().is_some() || self.0.read().is_outdated;
+        if presented.secret.is_empty() && needs_logins {
             presented.no_login = false;
             presented.rest.logins.clone_from(&self.options().logins);
         }

@@ -315,7 +315,10 @@ impl Peers {
         let client = self.client(address)?;
         match timeout(deadline, call(client)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(CallError::Status { peer: address.clone(), status: Box::new(status) }),
+            Ok(Err(status)) => {
+                self.credentials.note_refusal(&status);
+                Err(CallError::Status { peer: address.clone(), status: Box::new(status) })
+            }
             Err(_elapsed) => Err(CallError::Deadline(address.clone())),
         }
     }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use foldhash::fast::FixedState;
 
 use super::{Distances, Found, Scan, truth};
-use crate::document::{self, Cell, DOCUMENT_MAX, Document, Store};
+use crate::document::{self, Cell, Document, Store};
 use crate::error::{Result, invalid};
 use crate::hits::Record;
 use crate::matcher::{Matcher, Subject, Truth};
@@ -38,11 +38,14 @@ impl Scan {
                 let is_current = index.is_unchanged(*part, pending.marks) && document.field_expiry() > now;
                 let loader = Loader::new(request, key, document);
                 let score = candidate.score.filter(|_| is_current).map(f64::from_bits);
-                outcome =
-                    match score.or_else(|| loader.match_again(statistics, pending.hasher.clone(), timer)) {
-                        Some(score) => loader.load(selection, score, found, timer).map(|()| true),
-                        None => Ok(false),
-                    };
+                let score = match score {
+                    Some(score) => Ok(Some(score)),
+                    None => loader.match_again(statistics, pending.hasher.clone(), timer),
+                };
+                outcome = score.and_then(|score| match score {
+                    Some(score) => loader.load(selection, score, found, timer).map(|()| true),
+                    None => Ok(false),
+                });
                 if document.has_exceeded_work() {
                     outcome = invalid("The query's JSON paths exceed the work limit; use narrower ones");
                 }
@@ -80,19 +83,27 @@ impl<'a> Loader<'a> {
     }
 
     fn cell(&self, field: usize) -> Option<Cell> {
-        let mut capacity = DOCUMENT_MAX;
+        let mut capacity = usize::MAX;
         document::extract_field(&self.request.schema.fields[field], self.document, &mut capacity)
     }
 
     /// Indexes the document by itself. Returns its score if it matches.
-    fn match_again(&self, statistics: &Statistics, hasher: FixedState, timer: &Timer<'_>) -> Option<f64> {
+    fn match_again(
+        &self,
+        statistics: &Statistics,
+        hasher: FixedState,
+        timer: &Timer<'_>,
+    ) -> Result<Option<f64>> {
         let Request { schema, query, scorer, .. } = self.request;
         let mut part = Part::new(schema, hasher);
         part.put(schema, self.key, self.document);
+        if !part.deferred.is_empty() {
+            part.put_deferred(schema, self.key, self.document, timer)?;
+        }
         let matcher = Matcher::new(query, &part, timer);
         let subject = Subject { row: 0, distances: &self.distances };
         let scoring = Scoring { scorer: *scorer, schema, statistics, matcher: &matcher };
-        (truth(&matcher, subject) == Truth::Yes).then(|| scoring.score(subject))
+        Ok((truth(&matcher, subject) == Truth::Yes).then(|| scoring.score(subject)))
     }
 
     fn value(&self, source: &Source, score: f64) -> Value {

@@ -70,6 +70,21 @@ pub(super) fn change_eviction(run: &mut Run) {
 pub(super) fn replace_library(run: &mut Run) {
     run.load_library();
     run.write_keys(5);
+    if !run.deployment.nodes.iter().any(|node| node.is_old) {
+        count_in_a_library(run);
+    }
+}
+
+/// Each connection may be on another thread.
+fn count_in_a_library(run: &Run) {
+    let code = "#!lua name=counter\nlocal n = 0 redis.register_function{function_name = 'count', \
+                callback = function() n = n + 1 return n end, flags = {'no-writes'}}";
+    let server = &run.deployment.primary(0).server;
+    server.connect().run_words(&["FUNCTION", "LOAD", code]);
+    for count in 1..=6 {
+        assert_eq!(server.run("FCALL count 0"), count.to_string());
+    }
+    server.ok("FUNCTION DELETE counter");
 }
 
 /// Replaces the application's password and the nodes' certificate.

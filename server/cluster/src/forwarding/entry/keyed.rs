@@ -9,6 +9,7 @@ use super::channel::{Outcome, Stream};
 use super::channels::Watch;
 use super::exchange::{Next, Progress};
 use super::recovery::{Attempt, Recovery, Stamped};
+use super::waves::{PipelineOrder, next_wave};
 use super::{Buffer, Channels, Counter, End, Event, Halt, Host, Job, Pipe, Routes, Step, is_uncertain};
 use crate::forwarding::annotation::MessageId;
 use crate::forwarding::control::{Control, encode_attempt};
@@ -32,6 +33,7 @@ pub struct Parts<B> {
     pub runs_scripts: bool,
     /// A part has [`Repeat::ByReceipt`].
     pub has_receipts: bool,
+    pub order: PipelineOrder,
 }
 
 impl<B: Buffer> Parts<B> {
@@ -52,6 +54,8 @@ pub struct Part {
     pub skipped: usize,
     pub repeat: Repeat,
     pub is_keyless: bool,
+    /// It belongs to the request of the part before it.
+    pub continues_request: bool,
     /// For a PUBLISH, its number among those of the connection, and its ID in the last attempt.
     pub message: Option<u64>,
     pub message_id: MessageId,
@@ -101,6 +105,8 @@ pub struct Keyed<H: Host> {
     to_replicas: bool,
     /// So many of the first parts have ended.
     ended: usize,
+    /// The current attempt is for the parts from `ended` up to here.
+    wave_end: usize,
     /// The part whose reply comes next, and how many of its skipped replies have arrived.
     current: usize,
     arrived: usize,
@@ -125,6 +131,7 @@ impl<H: Host> Keyed<H> {
             is_insync,
             to_replicas: false,
             ended: 0,
+            wave_end: 0,
             current: 0,
             arrived: 0,
             refusal: None,
@@ -135,7 +142,9 @@ impl<H: Host> Keyed<H> {
     /// Chooses each pending part's channel.
     fn route(&mut self, channels: &mut Channels<H>, routes: &Routes) {
         let has_outages = channels.host.has_outages();
-        for (part, attempt) in self.parts.all.iter_mut().zip(&mut self.parts.attempts).skip(self.ended) {
+        for (part, attempt) in
+            self.parts.all[..self.wave_end].iter_mut().zip(&mut self.parts.attempts).skip(self.ended)
+        {
             part.channel = None;
             let Some(owner) = routes.owner(attempt.slot).filter(|_| attempt.status == Status::Pending) else {
                 continue;
@@ -156,7 +165,9 @@ impl<H: Host> Keyed<H> {
         channels.attempts += 1;
         // Each shard has its own log, so the channels can share the ID.
         let id = u128::from(channels.id()) << 64 | u128::from(channels.attempts);
-        for (part, attempt) in self.parts.all.iter_mut().zip(&self.parts.attempts).skip(self.ended) {
+        for (part, attempt) in
+            self.parts.all[..self.wave_end].iter_mut().zip(&self.parts.attempts).skip(self.ended)
+        {
             let shard = routes.topology.owner(attempt.slot).filter(|shard| Stamp::applies_to(shard));
             let Some((index, shard)) = part.channel.zip(shard) else { continue };
             let stamped = &mut channels.open[index].stamped;
@@ -251,7 +262,7 @@ impl<H: Host> Keyed<H> {
     #[cold]
     fn have_reads_timed_out(&self, channels: &mut Channels<H>, index: usize) -> bool {
         let primary = channels.open[index].role.epoch();
-        let mut awaited = self.parts.all.iter().zip(&self.parts.attempts).skip(self.current);
+        let mut awaited = self.parts.all[..self.wave_end].iter().zip(&self.parts.attempts).skip(self.current);
         channels.host.policy().abandons_reads
             && primary.is_some()
             && channels.is_lost(primary, false)
@@ -363,7 +374,7 @@ impl<H: Host> Keyed<H> {
         }
         let has_timed_out = progress.has_timed_out(&channels.host);
         if self.to_replicas {
-            retry::plan(&mut self.parts.attempts[self.ended..], false);
+            retry::plan(&mut self.parts.attempts[self.ended..self.wave_end], false);
             channels.pause_replica_reads();
             return Ok(Next::Repeat);
         }
@@ -371,14 +382,16 @@ impl<H: Host> Keyed<H> {
         if Rc::ptr_eq(&routes, &channels.host.routes()) {
             self.fail_lost_shards(channels, &routes);
         }
-        let attempts = &mut self.parts.attempts[self.ended..];
+        let attempts = &mut self.parts.attempts[self.ended..self.wave_end];
         retry::plan(attempts, has_timed_out);
         let is_pending = attempts.iter().any(|attempt| attempt.status == Status::Pending);
         Ok(if is_pending { Next::BackOff } else { Next::Repeat })
     }
 
     fn fail_lost_shards(&mut self, channels: &mut Channels<H>, routes: &Routes) {
-        for (part, attempt) in self.parts.all.iter().zip(&mut self.parts.attempts).skip(self.ended) {
+        for (part, attempt) in
+            self.parts.all[..self.wave_end].iter().zip(&mut self.parts.attempts).skip(self.ended)
+        {
             if matches!(attempt.status, Status::Pending | Status::Lost)
                 && channels.note_failure(routes.epoch_of_slot(attempt.slot), part.channel, attempt.writes)
                 && !(attempt.status == Status::Lost && attempt.writes)
@@ -402,6 +415,9 @@ impl<H: Host> Job<H> for Keyed<H> {
         let routes = Rc::clone(&progress.routes);
         let is_retry = progress.refused_since.is_some();
         self.current = self.ended;
+        let Parts { order, all, attempts, .. } = &self.parts;
+        self.wave_end = self.ended
+            + next_wave(*order, &all[self.ended..], &attempts[self.ended..], |slot| routes.owner(slot));
         self.to_replicas = self.kind == KeyedKind::Reads
             && !is_retry
             && channels.may_use_replicas()
@@ -415,7 +431,7 @@ impl<H: Host> Job<H> for Keyed<H> {
         }
         // Neighbouring parts for one channel are written together.
         let mut unwritten = 0..0;
-        for at in self.ended..self.parts.all.len() {
+        for at in self.ended..self.wave_end {
             let part = &mut self.parts.all[at];
             let Some(index) = part.channel else { continue };
             debug_assert!(
@@ -438,9 +454,7 @@ impl<H: Host> Job<H> for Keyed<H> {
             }
             unwritten.end = part.bytes.end;
             channels.open[index].outstanding += part.skipped + 1;
-            if !self
-                .parts
-                .all
+            if !self.parts.all[..self.wave_end]
                 .get(at + 1)
                 .is_some_and(|next| next.channel == Some(index) && next.message.is_none())
             {
@@ -452,7 +466,7 @@ impl<H: Host> Job<H> for Keyed<H> {
     #[inline]
     fn receive(&mut self, channels: &mut Channels<H>, progress: &mut Progress) -> Result<Next, Halt> {
         let reported = self.ended;
-        while self.current < self.parts.all.len() {
+        while self.current < self.wave_end {
             if let Some(index) = self.parts.all[self.current].channel {
                 let outcome = match self.receive_part(channels, progress, index) {
                     // The next step halts again.
@@ -476,6 +490,9 @@ impl<H: Host> Job<H> for Keyed<H> {
         }
         if self.ended == self.parts.all.len() {
             Ok(Next::Step(Step::Done))
+        } else if self.ended == self.wave_end {
+            progress.refused_since = None;
+            Ok(Next::Repeat)
         } else {
             self.conclude(channels, progress)
         }

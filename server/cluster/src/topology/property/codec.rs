@@ -15,7 +15,7 @@ use crate::standby::frame::SEEDS_MAX;
 use crate::standby::pair::{PAIR, Pair, SEEDS};
 use crate::topology::change::MAX_VALUE;
 use crate::topology::ports::PortKind;
-use crate::topology::{ClusterVersion, DATABASES, Rejected, Topology, TopologyChange};
+use crate::topology::{ClusterVersion, DATABASES, MemberKeys, Rejected, Topology, TopologyChange};
 
 const HISTORY: &str = "standby-history";
 const REVISION: &str = "intent-revision";
@@ -24,6 +24,8 @@ const IMPORT: &str = "import";
 const PARTIAL_IMPORT: &str = "import-part";
 const CONFIGURED: &str = "configured";
 const SHARED: &str = "shared";
+const REPLACED: &str = "replaced-values";
+const MEMBER_KEYS: &str = "member-keys";
 const SEARCH_INDEX: &str = "search-index";
 const SEARCH_CONDITION: &str = "search-condition";
 const ROLLED_BACK: &str = "metadata-rolled-back";
@@ -68,7 +70,7 @@ fn after<'a>(prefix: &str, key: &'a str) -> Option<&'a str> {
 
 /// Whether it describes one member, shard or shared option. These settings have a limit of their own.
 pub(crate) fn is_scoped(key: &str) -> bool {
-    after(MEMBER, key).or(after(SHARD, key)).or(after(SHARED, key)).is_some()
+    after(MEMBER, key).or(after(SHARD, key)).or(after(SHARED, key)).or(after(REPLACED, key)).is_some()
 }
 
 /// Whether it defines a search index. These settings have limits of their own too.
@@ -122,6 +124,11 @@ pub(crate) fn encode(property: &Property) -> (String, Option<String>) {
         Property::SharedOption(option, value) => {
             (format!("{SHARED} {option}"), value.as_ref().map(|(index, value)| format!("{index} {value}")))
         }
+        Property::ReplacedValues(option, index, digests) => {
+            let digests: String = digests.iter().map(|digest| format!(" {digest}")).collect();
+            (format!("{REPLACED} {option}"), Some(format!("{index}{digests}")))
+        }
+        Property::MemberKeys(keys) => (MEMBER_KEYS.to_owned(), Some(keys.encode())),
         Property::SearchIndex(db, name, definition) => {
             (format!("{SEARCH_INDEX} {db} {name}"), definition.clone())
         }
@@ -160,6 +167,11 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
             rest.to_owned(),
             value.and_then(indexed).map(|(index, value)| (index, value.to_owned())),
         ),
+        (REPLACED, _) => {
+            let (index, digests) = indexed(value?)?;
+            Property::ReplacedValues(rest.to_owned(), index, numbers(digests))
+        }
+        (MEMBER_KEYS, _) => Property::MemberKeys(MemberKeys::decode(value?)?),
         (SEARCH_INDEX, _) => {
             Property::SearchIndex(id.parse().ok()?, name.to_owned(), value.map(str::to_owned))
         }
@@ -180,6 +192,10 @@ fn parse(key: &str, value: Option<&str>) -> Option<Property> {
         (MEMBER, _) => parse_of_member(id.parse().ok()?, name, value)?,
         _ => return None,
     })
+}
+
+fn numbers(text: &str) -> Vec<u64> {
+    text.split(' ').filter_map(|word| word.parse().ok()).collect()
 }
 
 fn parse_of_member(node: NodeId, name: &str, value: Option<&str>) -> Option<Property> {

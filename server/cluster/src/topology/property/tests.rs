@@ -53,6 +53,11 @@ fn fixtures() -> Vec<(Property, String, Option<String>)> {
         (Property::RolledBack(Some(LogIndex(8))), "metadata-rolled-back=8"),
         (Property::DebugRegister("x".into()), "debug-metadata=x"),
         (Property::Barrier, "barrier"),
+        (Property::ReplacedValues("o".into(), LogIndex(2), vec![7, 9]), "replaced-values o=2 7 9"),
+        (
+            Property::MemberKeys(MemberKeys::decode(&format!("a b 1 {}", "ab".repeat(20))).unwrap()),
+            "member-keys=a b 1 abababababababababababababababababababab",
+        ),
     ];
     Vec::from(all.map(|(property, text)| {
         let (key, value) = text.split_once('=').unzip();

@@ -7,7 +7,8 @@ use super::super::{UserRecord, UserRecords, UserUpdate};
 use crate::topology::TopologyChange;
 
 pub(super) fn to_change(updates: &[UserUpdate]) -> kinds::Kind {
-    let message = |UserUpdate { name, rules, configured, expected }| TopologyUser {
+    let message = |UserUpdate { name, rules, configured, expected, replaced }| TopologyUser {
+        replaced,
         name,
         rules,
         configured,
@@ -18,7 +19,8 @@ pub(super) fn to_change(updates: &[UserUpdate]) -> kinds::Kind {
 }
 
 pub(super) fn from_change(message: kinds::SetUsers) -> TopologyChange {
-    let update = |TopologyUser { name, rules, configured, revision, .. }| UserUpdate {
+    let update = |TopologyUser { name, rules, configured, revision, replaced, .. }| UserUpdate {
+        replaced,
         name,
         rules,
         configured,
@@ -34,13 +36,23 @@ pub(super) fn to_records(records: &UserRecords) -> Vec<TopologyUser> {
         configured: record.configured,
         revision: record.revision.0,
         deleted: record.deleted.0,
+        replaced: record.replaced.clone(),
     };
     records.iter().map(message).collect()
 }
 
 pub(super) fn from_records(messages: Vec<TopologyUser>) -> UserRecords {
-    let record = |TopologyUser { name, rules, configured, revision, deleted }| {
-        (name, UserRecord { rules, configured, revision: LogIndex(revision), deleted: LogIndex(deleted) })
+    let record = |TopologyUser { name, rules, configured, revision, deleted, replaced }| {
+        (
+            name,
+            UserRecord {
+                rules,
+                configured,
+                revision: LogIndex(revision),
+                deleted: LogIndex(deleted),
+                replaced,
+            },
+        )
     };
     messages.into_iter().map(record).collect()
 }

@@ -123,6 +123,9 @@ impl LockedSlots<'_> {
             return Ok(None);
         };
         count_hit(cx, meter, hashed, Action::Hit);
+        if hashed.shared.serves_items() && !cx.no_touch {
+            entry.note_fetch();
+        }
         if entry.encoding().is_some() && !cx.no_touch {
             meter.change(entry, |entry| hashed.shared.compression.read(at.db, cx.now, entry));
         }

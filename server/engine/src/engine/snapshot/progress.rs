@@ -298,11 +298,13 @@ impl Progress {
             return;
         }
         let id = source.next_id.fetch_add(1, Relaxed);
-        source.with_output(id, |output| match Sliced::begin(entry, used, source.shift, output) {
-            Some(value) => _ = self.large.insert(entry.key().into(), (id, value)),
-            None => {
-                file::entry_in_parts(output, entry, used, source.version, source.shift);
-                (source.out)(Piece::End { id, rest: None });
+        source.with_output(id, |output| {
+            match Sliced::begin(entry, used, source.version, source.shift, output) {
+                Some(value) => _ = self.large.insert(entry.key().into(), (id, value)),
+                None => {
+                    file::entry_in_parts(output, entry, used, source.version, source.shift);
+                    (source.out)(Piece::End { id, rest: None });
+                }
             }
         });
     }

@@ -56,6 +56,8 @@ pub struct Outline {
     pub expiring_hashes: bool,
     /// Whether there may be streams.
     pub streams: bool,
+    /// Who is to read the keys, which the engine leaves for its caller to fill in.
+    pub version: Version,
     /// The function libraries, which the engine leaves for its caller to fill in.
     pub libraries: Libraries,
 }
@@ -217,8 +219,13 @@ pub struct RdbWriter<W> {
 impl<W: Write> RdbWriter<W> {
     /// Begins a file with that content and these words about it.
     pub fn new(out: W, outline: &Outline, words: &[(&str, &str)]) -> io::Result<Self> {
+        if outline.expiring_hashes && outline.version == Version::Valkey {
+            return Self::with_magic(out, format!("VALKEY{:03}", Version::Valkey.number()), outline, words);
+        }
         let version = if outline.expiring_hashes {
             VERSION_EXPIRING_HASHES
+        } else if outline.streams && outline.version == Version::Current {
+            Version::Current.number()
         } else if outline.streams {
             save::COUNTED_STREAMS
         } else if !outline.libraries.is_empty() {
@@ -227,14 +234,6 @@ impl<W: Write> RdbWriter<W> {
             VERSION
         };
         Self::with_magic(out, format!("REDIS{version:04}"), outline, words)
-    }
-
-    /// The same for the keys of a sink that [is for Valkey](crate::SnapshotSink::is_for_valkey).
-    pub fn for_valkey(out: W, outline: &Outline, words: &[(&str, &str)]) -> io::Result<Self> {
-        match outline.expiring_hashes {
-            true => Self::with_magic(out, format!("VALKEY{:03}", Version::Valkey.number()), outline, words),
-            false => Self::new(out, outline, words),
-        }
     }
 
     fn with_magic(out: W, magic: String, outline: &Outline, words: &[(&str, &str)]) -> io::Result<Self> {

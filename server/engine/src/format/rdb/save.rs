@@ -10,12 +10,13 @@ use crate::store::entry::{Decoded, ValueRef};
 use crate::value::{Hash, IntegerText, Item, Object};
 
 /// Who is to read a payload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Version {
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Version {
     /// Redis 7.2 and we.
     Current,
     /// Also servers as old as Redis 5, as a target of MIGRATE may be; but for hashes whose fields have deadlines, which
     /// would lose them there without a word, and for streams, which are as Redis 7.0 has them.
+    #[default]
     Oldest,
     /// Another node of ours.
     Ours,
@@ -24,6 +25,13 @@ pub(crate) enum Version {
 }
 
 impl Version {
+    /// Only the later kind has each consumer's time of its last successful read.
+    pub(super) fn stream_kind(self) -> u8 {
+        match self {
+            Self::Current | Self::Ours => kind::STREAM_3,
+            Self::Oldest | Self::Valkey => kind::STREAM_2,
+        }
+    }
     pub(super) fn number(self) -> u16 {
         match self {
             Self::Current | Self::Ours => 11,
@@ -118,11 +126,7 @@ pub(super) fn value_in_parts(
             }
         }
         Decoded::Object(Object::Stream(value)) => {
-            let kind = if matches!(version, Version::Oldest | Version::Valkey) {
-                kind::STREAM_2
-            } else {
-                kind::STREAM_3
-            };
+            let kind = version.stream_kind();
             begin(out, kind);
             stream::save(out, value, kind, string, shift);
             return version.number().max(COUNTED_STREAMS);

@@ -86,7 +86,13 @@ enum Position {
 
 impl Sliced {
     /// `None` for a value that has no stable order, or that changes when it is read.
-    pub(crate) fn begin(entry: &Entry, used: Used, shift: TimeShift, output: Output<'_>) -> Option<Self> {
+    pub(crate) fn begin(
+        entry: &Entry,
+        used: Used,
+        version: save::Version,
+        shift: TimeShift,
+        output: Output<'_>,
+    ) -> Option<Self> {
         let scan = || Position::Scan { cursor: 0, early: BTreeSet::new() };
         let (kind, left, position) = match entry.value() {
             ValueRef::String(bytes) => {
@@ -97,9 +103,13 @@ impl Sliced {
             }
             ValueRef::Object(Object::Stream(value)) => {
                 output.section(TRAILER, |out, flush| {
-                    stream::save_state(out, value, kind::STREAM_2, save::string_of_file, shift, flush);
+                    stream::save_state(out, value, version.stream_kind(), save::string_of_file, shift, flush);
                 });
-                (kind::STREAM_2, value.entries().len(), Position::Stream { from: StreamId::MIN, nodes: 0 })
+                (
+                    version.stream_kind(),
+                    value.entries().len(),
+                    Position::Stream { from: StreamId::MIN, nodes: 0 },
+                )
             }
             ValueRef::Module(value) if value.divisible_bytes() == 0 => return None,
             ValueRef::Module(value) => {

@@ -16,6 +16,7 @@ use nuthatch_proto::resp::{Args, ReplyWriter};
 
 use crate::admin::{Call, NO_CLUSTER, config, text};
 use crate::clients::Client;
+use crate::clients::users::files::Update;
 use crate::clients::users::{Definition, Edits, Table};
 use crate::cluster::control::MetadataHandle;
 use crate::state::Node;
@@ -58,7 +59,7 @@ impl<'a> Edit<'a> {
             Command::Load => {
                 let users = read_acl_file(&super::acl_file(&node.config)?, options)
                     .map_err(|error| format!("ERR {error}. No user was changed"))?;
-                node.users.note_in_file(&users);
+                node.users.note_in_file(Update::AclFile, &users, &node.config);
                 Self::Replace(users)
             }
             Command::RequirePass if args.len() == 4 => Self::DefaultPassword(text(args.at(3))),

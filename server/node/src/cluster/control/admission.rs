@@ -1,22 +1,20 @@
 //! Who may use the cluster port.
 //!
 //! With `cluster-secret`, only peers that present it. Without one, the cluster's members, and any other peer that could
-//! run `CLUSTER MEET` on the client port. Members present [`Topology::member_key`] instead of a password, so changing
+//! run `CLUSTER MEET` on the client port. Members present their member key instead of a password, so changing
 //! passwords never splits a cluster.
 //!
 //! A call is checked before its body is decoded, and a stream when it opens.
-//!
-//! [`Topology::member_key`]: nuthatch_cluster::topology::Topology::member_key
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use nuthatch_acl::{DEFAULT_USER, PasswordHash};
-use nuthatch_cluster::topology::GroupId;
+use nuthatch_cluster::topology::{GroupId, Topology};
 use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::args::OwnedArgs;
-use nuthatch_proto::rpc::PeerLogin;
+use nuthatch_proto::rpc::{PeerCredentials, PeerLogin};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use tonic::service::Interceptor;
@@ -26,7 +24,7 @@ use crate::clients::users::{Credential, Users};
 use crate::cluster::metadata::shared::Shared;
 use crate::telemetry::audit::{Outcome, Record};
 use crate::transport::callers::Caller;
-use crate::transport::credentials::{AuthOptions, LOGINS_MAX, MEMBER_HEADER, Presented};
+use crate::transport::credentials::{AuthOptions, LOGINS_MAX, MEMBER_HEADER, OUTDATED_KEY, Presented};
 
 /// How many warnings are remembered so that they are not repeated.
 const LOGGED_MAX: usize = 1024;
@@ -42,6 +40,8 @@ pub(super) enum Refusal {
     Password,
     #[error("protected mode admits only local nodes; set a password or cluster-secret")]
     ProtectedMode,
+    #[error("{OUTDATED_KEY}")]
+    OutdatedKey,
 }
 
 /// The peer, and why it was refused.
@@ -61,8 +61,7 @@ impl Admission {
     pub(super) fn check(&self, presented: &Presented, caller: Option<&Caller>) -> Result<(), Refusal> {
         let peer = caller.and_then(|caller| caller.remote).map(|address| address.ip().to_canonical());
         let (options, view) = (self.shared.peers.credentials.options(), self.shared.view());
-        let Err(refusal) = decide(&options, &self.shared.users, view.topology.member_key(), presented, peer)
-        else {
+        let Err(refusal) = decide(&options, &self.shared.users, &view.topology, presented, peer) else {
             return Ok(());
         };
         // Member keys differ while a node joins or leaves, and after it lost its directory. No password is at fault then.
@@ -121,7 +120,7 @@ impl Interceptor for Admission {
 fn decide(
     options: &AuthOptions,
     users: &Users,
-    member_key: GroupId,
+    topology: &Topology,
     presented: &Presented,
     peer: Option<IpAddr>,
 ) -> Result<(), Refusal> {
@@ -133,10 +132,19 @@ fn decide(
     if options.secret.is_set() || !presented.secret.is_empty() {
         return Err(Refusal::Secret);
     }
-    if presented.rest.member_key.ct_eq(&member_key.0).into() {
+    let PeerCredentials { member_key, rotated_keys, logins, .. } = &presented.rest;
+    let has_key = |key: GroupId| {
+        [member_key].into_iter().chain(rotated_keys.iter().take(2)).any(|own| own.ct_eq(&key.0).into())
+    };
+    if topology.accepted_keys().any(has_key) {
         return Ok(());
     }
-    may_join(options, users, &presented.rest.logins, peer)
+    let verdict = may_join(options, users, logins, peer);
+    if verdict.is_err() && logins.is_empty() && has_key(topology.origin()) {
+        Err(Refusal::OutdatedKey)
+    } else {
+        verdict
+    }
 }
 
 /// Applies the rules of the client port.

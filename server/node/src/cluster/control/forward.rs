@@ -35,7 +35,7 @@ async fn accept(mut line: Line, admission: Admission, shared: Arc<Shared>) -> Op
     admission.check(&presented, Some(line.caller())).ok()?;
     let view = shared.view();
     let entry = view.topology.node(NodeId(hello.from[..].try_into().ok()?))?.id;
-    if hello.to[..] != view.me.0 || presented.rest.member_key.ct_ne(&view.topology.member_key().0).into() {
+    if hello.to[..] != view.me.0 || presented.rest.member_key.ct_ne(&view.topology.origin().0).into() {
         return None;
     }
     if hello.thread == METADATA_THREAD {

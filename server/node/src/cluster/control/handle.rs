@@ -9,9 +9,11 @@ use std::sync::atomic::Ordering;
 
 use nuthatch_cluster::rebalance::Unit;
 use nuthatch_cluster::routing::MetadataContact;
+use nuthatch_cluster::topology::Node;
 use nuthatch_cluster::topology::{Grant, Shard, Topology, TopologyChange};
 use nuthatch_cluster::views::{Link, LocalView};
 use nuthatch_proto::ids::{LogIndex, NodeId};
+use nuthatch_proto::rpc::FileDigestsRequest;
 use nuthatch_proto::slot::Slot;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -19,6 +21,7 @@ use tokio::task::JoinHandle;
 use crate::clients::pubsub::{Kind, Stamp};
 use crate::cluster::metadata::broadcast::Broadcast;
 use crate::cluster::metadata::join::MeetError;
+use crate::cluster::metadata::members::SURVEY_TIMEOUT;
 use crate::cluster::metadata::migration::moving::MoveError;
 use crate::cluster::metadata::migration::progress::Migrations;
 use crate::cluster::metadata::migration::units::SlotSizes;
@@ -29,6 +32,7 @@ use crate::cluster::metadata::{Shared, View, Views, proxy_only};
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
+use crate::transport::peers::Client;
 use crate::transport::peers::PeerAddress;
 
 /// How often an update is planned before its conflict is reported.
@@ -316,5 +320,18 @@ impl MetadataHandle {
             alike().any(|known| known.host == host)
         };
         self.shared.runtime.spawn(found).await.unwrap_or(false)
+    }
+}
+
+impl MetadataHandle {
+    /// What a member's files say of some users and options. `None` if it does not answer.
+    pub(crate) async fn file_digests(&self, member: &Node, request: FileDigestsRequest) -> Option<Vec<u64>> {
+        let shared = Arc::clone(&self.shared);
+        let address = shared.members.address_of(member);
+        let ask = async move {
+            let call = |mut client: Client| async move { client.file_digests(request).await };
+            shared.peers.call(&address, SURVEY_TIMEOUT, call).await
+        };
+        Some(self.shared.runtime.spawn(ask).await.ok()?.ok()?.digests)
     }
 }

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use nuthatch_cluster::topology::{ClusterVersion, GroupId, Outcome, Proposal, TopologyChange};
 use nuthatch_proto::ids::{Epoch, LogIndex, NodeId};
 use nuthatch_proto::rpc::cluster_server::{Cluster, ClusterServer};
+use nuthatch_proto::rpc::{AccessRequest, AccessResponse, FileDigestsRequest, FileDigestsResponse};
 use nuthatch_proto::rpc::{
     AnnounceFailoverRequest, AnnounceFailoverResponse, BeatRequest, BeatResponse, FenceRequest,
     FenceResponse, HandOverRequest, HandOverResponse, InviteRequest, InviteResponse, JoinRequest,
@@ -181,6 +182,22 @@ impl Cluster for Service {
 
     async fn survey(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
         super::recover::report(&self.shared, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn access(&self, request: Request<AccessRequest>) -> Result<Response<AccessResponse>, Status> {
+        Ok(Response::new(self.shared.users.access(request.into_inner().revision)))
+    }
+
+    async fn file_digests(
+        &self,
+        request: Request<FileDigestsRequest>,
+    ) -> Result<Response<FileDigestsResponse>, Status> {
+        let FileDigestsRequest { users, options } = request.into_inner();
+        let digests = self.shared.users.with_files(|files| {
+            let of_users = users.iter().map(|name| files.users.digest(name));
+            of_users.chain(options.iter().map(|name| files.options.digest(name))).collect()
+        });
+        Ok(Response::new(FileDigestsResponse { digests }))
     }
 
     async fn raft(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {

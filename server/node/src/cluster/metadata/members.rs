@@ -29,7 +29,7 @@ const HINTS_MAX: usize = 2 * MAX_NODES;
 /// How long a node may take to say who it is.
 const PROBE_DEADLINE: Duration = Duration::from_secs(2);
 
-pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Members {
     pub(crate) views: Arc<Views>,

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nuthatch_cluster::routing::MetadataContact;
-use nuthatch_cluster::topology::{ClusterVersion, Joiner, Proposal, Role, Topology, TopologyChange};
-use nuthatch_proto::rpc::{ProbeResponse, SurveyRequest};
+use nuthatch_cluster::topology::{
+    ClusterVersion, Joiner, Node, NodeState, Proposal, Role, Topology, TopologyChange,
+};
+use nuthatch_proto::rpc::{AccessRequest, ProbeResponse, SurveyRequest};
 use nuthatch_proto::slot::SLOT_COUNT;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::floor::OlderPeer;
 use super::join::{resolve, without_code};
@@ -20,7 +22,9 @@ use super::members::SURVEY_TIMEOUT;
 use super::seeds::ask_seed;
 use super::{Event, Members, Retry, Shared, View, identity};
 use crate::transport::credentials::with_logins;
+use crate::transport::peers::CallError;
 use crate::transport::peers::{Client, PeerAddress};
+use tonic::Code;
 
 /// The error for a command that would give this node a role, or another cluster.
 pub(crate) const REFUSAL: &str =
@@ -31,6 +35,9 @@ const RETRY: Duration = Duration::from_millis(400);
 
 /// How often the node checks that it still hears a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How soon a change to the members' local users applies here.
+const ACCESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How many members are asked besides the seeds.
 const MEMBERS_ASKED: usize = 8;
@@ -68,6 +75,9 @@ async fn join(shared: &Shared, seeds: &[PeerAddress]) -> Result<(), String> {
     let own = Arc::clone(&shared.view().topology);
     if answer.group_id[..] != own.group().0 || answer.changed > Some(own.changed().0) {
         let topology = fetch(shared, &member).await.map_err(|reason| format!("{member}: {reason}"))?;
+        // Clients are served as soon as the topology is adopted.
+        shared.peers.credentials.set_membership(&topology, true);
+        fetch_access(shared, &topology, 0).await?;
         let adopted = shared.raft.ask(|done| Event::Adopt(Box::new(topology), done)).await;
         adopted.map_err(|error| error.to_string())?;
     }
@@ -152,6 +162,40 @@ async fn fetch(shared: &Shared, member: &PeerAddress) -> Result<Topology, String
     }
     shared.proposer.layout.check_capacity(&topology)?;
     Ok(topology)
+}
+
+/// Keeps the members' local users and renames in force on this node.
+pub(crate) async fn follow_access(shared: Arc<Shared>) {
+    let mut revision = 0;
+    loop {
+        sleep(ACCESS_INTERVAL).await;
+        let view = shared.view();
+        if view.is_proxy_node() {
+            revision = fetch_access(&shared, &view.topology, revision).await.unwrap_or(revision);
+        }
+    }
+}
+
+/// Applies those of the first member that has data and answers, and returns their revision.
+async fn fetch_access(shared: &Shared, topology: &Topology, revision: u64) -> Result<u64, String> {
+    let mut members = Vec::from_iter(topology.nodes().filter(|node| !node.witness));
+    let has_slots =
+        |node: &Node| topology.shard_of(node.id).is_some_and(|shard| topology.has_slots(shard.id));
+    members.sort_by_key(|node| (node.state == NodeState::Failed, !has_slots(node)));
+    let mut outcome = Err("the cluster has no member with data".to_owned());
+    for member in members.into_iter().take(MEMBERS_ASKED) {
+        let call = |mut client: Client| async move { client.access(AccessRequest { revision }).await };
+        match shared.peers.call(&shared.members.address_of(member), PROBE_TIMEOUT, call).await {
+            Ok(access) if access.revision == revision => return Ok(revision),
+            Ok(access) => return shared.users.follow_member(&access).map(|()| access.revision),
+            // A member of the previous release. `cluster-max-version` must not open a sidecar, so the version is not checked.
+            Err(CallError::Status { status, .. }) if status.code() == Code::Unimplemented => {
+                outcome = Ok(revision)
+            }
+            Err(cause) => outcome = outcome.map_err(|_| format!("cannot get the members' users: {cause}")),
+        }
+    }
+    outcome
 }
 
 /// Takes this node out of the topology for good.

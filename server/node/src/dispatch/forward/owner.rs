@@ -175,7 +175,9 @@ pub(in crate::dispatch) fn apply(
 
 fn adopt(node: &Node, session: &mut Session, state: SessionState<'_>) -> Option<()> {
     session.set_protocol(state.protocol);
-    session.log_in(&node.users, state.user, Credential::Forwarded).ok()?;
+    if state.user != SessionState::NODE {
+        session.log_in(&node.users, state.user, Credential::Forwarded).ok()?;
+    }
     session.db = Some(state.db).filter(|&db| db < node.engine.databases())?;
     session.no_touch = state.no_touch;
     session.caching = false;

@@ -3,7 +3,6 @@
 //! It is what [`super::must_wait`], the admit phase and [`super::add`] come to in the usual case. Any other case takes those.
 
 use nuthatch_cluster::forwarding::entry::FIRST_SLOT;
-use nuthatch_config::Settings;
 use nuthatch_proto::command_table::{CommandSpec, Flags};
 use nuthatch_proto::slot::Slot;
 
@@ -17,19 +16,13 @@ use crate::telemetry::counters;
 
 /// The slot to which a non-blocking command on data goes, if it can take the fast path.
 #[inline]
-pub(in crate::dispatch) fn slot(
-    env: &Env<'_>,
-    session: &Session,
-    settings: &Settings,
-    command: Command<'_>,
-) -> Option<Slot> {
+pub(in crate::dispatch) fn slot(env: &Env<'_>, session: &Session, command: Command<'_>) -> Option<Slot> {
     let round = &session.proxy.as_deref()?.round;
     let node = &env.thread.node;
     let is_admitted =
         session.auth.authenticated() && !session.client.is_restricted() && !node.effects.is_closed();
-    let is_unordered = !round.is_ordered && !settings.proxy.strict_order;
     let is_alone = session.multi.queue.is_none() && !session.caching;
-    if !(command.spec.has_one_key() && is_admitted && is_unordered && is_alone && has_capacity(round)) {
+    if !(command.spec.has_one_key() && is_admitted && !round.is_ordered && is_alone && has_capacity(round)) {
         return None;
     }
     Some(if node.is_sharded() { command.slot } else { FIRST_SLOT })

@@ -23,8 +23,9 @@ use crate::state::split::{Pieces, Split};
 type Groups<T> = Vec<(Slot, Vec<T>)>;
 
 /// Whether a command with keys in several slots can be split.
-pub(super) fn check(Command { spec, args, .. }: Command<'_>) -> Result<(), Refusal> {
-    if !matches!(spec.routing, Routing::Split(_)) {
+pub(super) fn check(settings: &Settings, Command { spec, args, .. }: Command<'_>) -> Result<(), Refusal> {
+    let has_consent = settings.proxy.split_transactions || settings.is_cache;
+    if !matches!(spec.routing, Routing::Split(_)) || (spec.sets_several_values() && !has_consent) {
         Err(Redirect::CrossSlot.into())
     } else if (args.len() - 1 - spec.trailing_words()).is_multiple_of(spec.words_per_key()) {
         Ok(())
@@ -41,7 +42,7 @@ pub(in crate::dispatch) fn admit_to_queue(
 ) -> Result<Slot, Refusal> {
     let may_split = session.proxy.is_some() && settings.proxy.split_transactions;
     let queue = session.multi.queue.as_mut().filter(|_| may_split).ok_or(Redirect::CrossSlot)?;
-    check(command)?;
+    check(settings, command)?;
     queue.has_cross_slot_command = true;
     Ok(Slot::of_key(command.args.at(1)))
 }

@@ -89,7 +89,7 @@ pub(super) fn target(
             Ok(Some(slot)) => Target::Slot(slot),
             Ok(None) if spec.group == Group::PubSub => Target::Ordered(FIRST_SLOT),
             Ok(None) => Target::Ordered(env.thread.routes().home),
-            Err(_) => super::split::check(command).map(|()| Target::Split)?,
+            Err(_) => super::split::check(settings, command).map(|()| Target::Split)?,
         },
     })
 }

@@ -1,12 +1,13 @@
 //! Finds and compiles a script, and checks whether it may run.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use nuthatch_budget::Share;
 use nuthatch_config::Settings;
+use nuthatch_lua::Library;
 use nuthatch_lua::{Digest, Invocation, Retention, Script, ScriptFlags, Source};
 use nuthatch_proto::command_table::ScriptCommand;
+use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::number::parse_integer;
 use nuthatch_proto::resp::{Args, ReplyWriter};
 use nuthatch_proto::slot::Slot;
@@ -130,7 +131,7 @@ fn script_with_text(
     runner: &mut Runner,
     text: &[u8],
     retention: Retention,
-) -> Result<Rc<Script>, Vec<u8>> {
+) -> Result<Arc<Script>, Vec<u8>> {
     let scripts = &node.scripts;
     if let Some(script) = runner.vm.find_text(text, scripts) {
         if retention == Retention::Pinned {
@@ -143,7 +144,7 @@ fn script_with_text(
     runner.compile(source, scripts, retention)
 }
 
-fn script_with_digest(node: &Node, runner: &mut Runner, digest: Digest) -> Result<Rc<Script>, Vec<u8>> {
+fn script_with_digest(node: &Node, runner: &mut Runner, digest: Digest) -> Result<Arc<Script>, Vec<u8>> {
     let scripts = &node.scripts;
     match runner.vm.find(digest, scripts) {
         Some(script) => Ok(script),
@@ -151,15 +152,35 @@ fn script_with_digest(node: &Node, runner: &mut Runner, digest: Digest) -> Resul
     }
 }
 
-fn function(env: &Env<'_>, runner: &mut Runner, name: &[u8]) -> Result<Rc<Script>, Vec<u8>> {
+/// Whether the request calls a function of a library with state.
+#[inline]
+pub(super) fn has_state(env: &Env<'_>, runner: &Runner, command: ScriptCommand, args: Args<'_>) -> bool {
+    if !matches!(command, ScriptCommand::FCall | ScriptCommand::FCallRo) {
+        return false;
+    }
+    let (node, name) = (&env.thread.node, args.at(1));
+    if let Some(view) = &env.view {
+        libraries::refresh_for(node, &view.topology);
+    }
+    // A thread's own interpreter has no such function, and is quicker to ask.
+    runner.vm.find_function(name, &node.scripts.functions).is_none()
+        && node.scripts.functions.find(name).is_some_and(|(library, _)| library.has_state)
+}
+
+fn function(env: &Env<'_>, runner: &mut Runner, name: &[u8]) -> Result<Arc<Script>, Vec<u8>> {
     let node = &env.thread.node;
     if let Some(view) = &env.view {
         libraries::refresh_for(node, &view.topology);
     }
-    runner
-        .vm
-        .find_function(name, &node.scripts.functions)
-        .map_or_else(|| runner.load_function(name, &node.scripts), Ok)
+    if let Some(function) = runner.vm.find_function(name, &node.scripts.functions) {
+        return Ok(function);
+    }
+    // The library may have been replaced since the interpreter was chosen.
+    let needs_other = |(library, _): (Arc<Library>, usize)| library.has_state && !runner.is_stateful();
+    if node.scripts.functions.find(name).is_some_and(needs_other) {
+        return Err(Redirect::TryAgain.to_string().into_bytes());
+    }
+    runner.load_function(name, &node.scripts)
 }
 
 /// How many of a script's arguments are keys.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use nuthatch_engine::RdbVersion;
 use nuthatch_proto::command_table::{Handler, NodeCommand, lookup};
 use nuthatch_proto::resp::args::OwnedArgs;
 use nuthatch_proto::resp::number::parse_integer;
@@ -207,7 +208,8 @@ fn take_snapshot(
 ) -> io::Result<Option<Taken>> {
     let _copying = (!introduction.rdb_only).then(|| node.effects.feed.slots.copying.lock());
     let contents = || {
-        let mut contents = Contents { for_valkey: introduction.valkey, ..node.snapshot_contents(None) };
+        let version = if introduction.valkey { RdbVersion::Valkey } else { RdbVersion::Oldest };
+        let mut contents = Contents { version, ..node.snapshot_contents(None) };
         if !introduction.rdb_only {
             node.effects.feed.align_slots(&mut contents.hidden);
             // A cluster node's data also changes without commands, so its replicas cannot resume.

@@ -1,5 +1,6 @@
 //! Makes a job of a round's requests, and replies of its results.
 
+use nuthatch_cluster::forwarding::entry::PipelineOrder;
 use nuthatch_cluster::forwarding::entry::{
     Event, Exchange, FanOut, Gathered, Host, Keyed, KeyedKind, Parts, Position, Scope, Step, Waits, scan,
 };
@@ -66,6 +67,10 @@ impl Driver<'_, '_> {
             known.extend_from_slice(&proxy.scripts[known.len()..]);
         }
         let is_insync = round.needs_primary && self.is_insync();
+        let order = self.channels.host.links.thread.node.config.settings().proxy.order;
+        let has_independent_keys =
+            order == PipelineOrder::Writes && self.session.client.listener.is_memcached();
+        round.parts.order = if has_independent_keys { PipelineOrder::Slot } else { order };
         let job = Keyed::new(std::mem::take(&mut round.parts), kind, is_insync, self.channels);
         let mut exchange = Exchange::new(job, &self.channels.host, waits(&round.requests[0].kind));
         let mut step = Step::Ended(0);

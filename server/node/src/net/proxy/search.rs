@@ -3,6 +3,7 @@
 //! Each request has channels of its own, so it can be abandoned at its timeout, and the client's other state stays where it is.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
@@ -16,12 +17,14 @@ use nuthatch_cluster::forwarding::replies::{elements, string};
 use nuthatch_cluster::replication::timing::Time;
 use nuthatch_proto::command_table::lookup;
 use nuthatch_proto::resp::{Args, ReplyWriter, encode_request};
+use nuthatch_search::Schema;
 use nuthatch_search::{Edit, Error, Round, Summary};
 use tokio::time::timeout;
 
 use super::host::Entry;
 use super::{Channels, Links, query};
 use crate::admin::search::{cursor_holders, forwarded_words, prepare};
+use crate::clients::Client;
 use crate::clients::monitors::Sender;
 use crate::ops::indexes;
 use crate::state::search::{Job, Search, Stage, Task};
@@ -83,7 +86,7 @@ impl Links {
                 Scope::Cover(Cover { missing: round.slots(), round: round.encode(), end })
             };
             search.stepper.memory.lend(&session.client);
-            match timeout(time_left, self.gather(session, scope, &request)).await {
+            match timeout(time_left, self.gather(&session.client, login(session), scope, &request)).await {
                 Ok(Ok(shares)) => {
                     query.merge.receive_shares(shares);
                     query.stage = Stage::Merging;
@@ -125,19 +128,21 @@ impl Links {
                 return self.ask_holder(session, *id, &request, reply).await;
             }
             Task::Info(index) => {
-                let summary = Summary::of_shards(&self.gather(session, Scope::Slots, &request).await?);
+                let summary = Summary::of_shards(
+                    &self.gather(&session.client, login(session), Scope::Slots, &request).await?,
+                );
                 summary.map_err(|error| error.to_string())?.write(index.schema(), reply);
                 return Ok(());
             }
             _ if !self.cluster.topology().pair().role.is_writable() => return Err(NOT_ACTIVE.to_owned()),
             Task::Edit(edit) => indexes::propose(node, &self.cluster, db, edit).await?,
             Task::CreateEmpty(schema) => {
-                self.gather(session, Scope::Slots, &request).await?;
+                self.gather(&session.client, login(session), Scope::Slots, &request).await?;
                 let edit = Edit::create_empty(schema).map_err(|error| error.to_string())?;
                 indexes::propose(node, &self.cluster, db, &edit).await?;
             }
             Task::DropWithDocuments(schema) => {
-                self.gather(session, Scope::Slots, &request).await?;
+                self.gather(&session.client, login(session), Scope::Slots, &request).await?;
                 // Another client may have dropped it meanwhile.
                 let dropped = indexes::replace(node, &self.cluster, |all| _ = all.remove(db, schema.name()));
                 dropped.await.map_err(|error| error.to_string())?;
@@ -147,15 +152,53 @@ impl Links {
         Ok(())
     }
 
+    /// [`Summary::uses`] of all shards.
+    pub(in crate::net) async fn count_uses(self: &Rc<Self>, db: usize, schema: &Schema) -> Option<usize> {
+        let request = [b"FT.INFO", schema.name()];
+        let shares =
+            self.gather_as_node(db, &request, self.thread.node.config.settings().proxy.timeout).await?;
+        Summary::of_shards(&shares).ok().map(|summary| summary.uses)
+    }
+
+    /// `FT.DROPINDEX DD` for an index that has expired. After a failure the index stays, and expires again.
+    pub(in crate::net) async fn drop_with_documents(self: &Rc<Self>, db: usize, schema: &Schema) {
+        let request = [b"FT.DROPINDEX", schema.name(), b"DD"];
+        // Such an index also covers keys that it was meant to leave out.
+        if schema.skips_initial_scan() || self.gather_as_node(db, &request, Duration::MAX).await.is_some() {
+            let _ =
+                indexes::replace(&self.thread.node, &self.cluster, |all| _ = all.remove(db, schema.name()))
+                    .await;
+        }
+    }
+
+    async fn gather_as_node(
+        self: &Rc<Self>,
+        db: usize,
+        words: &[&[u8]],
+        limit: Duration,
+    ) -> Option<Vec<Vec<u8>>> {
+        let mut request = Vec::new();
+        encode_request(&mut request, words);
+        let clients = &self.thread.node.clients;
+        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+        let client = clients.register(nowhere, nowhere, -1, clock::now());
+        let login =
+            Control::Session(SessionState { db, ..SessionState::of_user(SessionState::NODE) }).encode();
+        let shares = timeout(limit, self.gather(&client, login, Scope::Slots, &request)).await;
+        clients.remove(client.id);
+        shares.ok()?.ok()
+    }
+
     /// Sends the request to primaries that serve each slot once, and returns their shares. It may reach one twice.
     async fn gather(
         self: &Rc<Self>,
-        session: &Session,
+        client: &Arc<Client>,
+        login: Vec<u8>,
         scope: Scope,
         request: &[u8],
     ) -> Result<Vec<Vec<u8>>, String> {
-        let mut channels = Channels::new(Entry::new(Rc::clone(self), Arc::clone(&session.client)).await);
-        channels.update(Profile { session: login(session), ..Profile::default() }, ReadRules::default(), &[]);
+        let mut channels = Channels::new(Entry::new(Rc::clone(self), Arc::clone(client)).await);
+        channels.update(Profile { session: login, ..Profile::default() }, ReadRules::default(), &[]);
         let mut exchange = Exchange::new(FanOut::new(scope, request, false, false), &channels.host, None);
         loop {
             let stepped = poll_fn(|_| match exchange.step(&mut channels, Caller::PRESENT) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::state::blocked::{Blocked, Resumption};
 use crate::state::deferral::{Deferral, Flow};
-use crate::state::keys::Keys;
+use crate::state::keys::{FlushItems, Keys};
 use crate::state::search::Search;
 use crate::state::stepper::Stepper;
 
@@ -15,6 +15,7 @@ pub(crate) enum Progress {
     Blocked(Box<Blocked>),
     Keys(Box<Keys>),
     Search(Box<Search>),
+    FlushItems(Box<FlushItems>),
 }
 
 /// The fields besides `progress` can accompany any of its variants: KEYS may also wait for a slot.
@@ -51,6 +52,7 @@ impl WaitState {
         match &mut self.progress {
             Some(Progress::Keys(keys)) => Some(&mut keys.stepper),
             Some(Progress::Search(search)) => Some(&mut search.stepper),
+            Some(Progress::FlushItems(flush)) => Some(&mut flush.stepper),
             Some(Progress::Blocked(_)) | None => None,
         }
     }

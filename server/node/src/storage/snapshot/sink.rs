@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 
 use nuthatch_budget::Share;
+use nuthatch_engine::RdbVersion;
 use nuthatch_engine::{Engine, PartSink, SnapshotBacklog, SnapshotSink, TimeShift, snapshot_bytes};
 use nuthatch_proto::slot::Slot;
 use nuthatch_storage::{SnapshotWriter, Spool};
@@ -152,8 +153,8 @@ impl Sink {
 }
 
 impl SnapshotSink for Sink {
-    fn is_for_valkey(&self) -> bool {
-        self.contents.for_valkey
+    fn version(&self) -> RdbVersion {
+        self.contents.version
     }
 
     fn admit(&self, bytes: usize) -> bool {

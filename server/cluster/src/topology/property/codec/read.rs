@@ -128,6 +128,17 @@ pub fn shared_option<'a>(topology: &'a Topology, option: &str) -> Option<&'a str
     Some(indexed(topology.setting(&format!("{SHARED} {option}"))?)?.1)
 }
 
+/// The [`Property::ReplacedValues`] of the shared option that was set at `index`. Empty if they are unknown.
+pub fn replaced_values(topology: &Topology, option: &str, index: LogIndex) -> Vec<u64> {
+    let stored = topology.setting(&format!("{REPLACED} {option}")).and_then(indexed);
+    stored.filter(|(own, _)| *own == index).map_or_else(Vec::new, |(_, digests)| numbers(digests))
+}
+
+/// `None` while the members use their first key, [`Topology::origin`].
+pub fn member_keys(topology: &Topology) -> Option<MemberKeys> {
+    MemberKeys::decode(topology.setting(MEMBER_KEYS)?)
+}
+
 /// The search indexes, each with its database and its encoded definition.
 pub fn search_indexes(topology: &Topology) -> impl Iterator<Item = (usize, &str)> {
     let all = below(topology, format!("{SEARCH_INDEX} "));
