@@ -41,6 +41,8 @@ FROM common AS dropin
 # Unlike dash, bash execs the command of `sh -c`, so that SIGTERM reaches the server.
 RUN install -d -o redis -g redis -m 777 /data \
     && ln -sf bash /bin/sh
+# For a pod whose `command` replaces the entry point.
+ENV NUTHATCH_DEFAULT_PROTECTED_MODE=no
 VOLUME /data
 EXPOSE 6379
 ENTRYPOINT ["docker-entrypoint.sh"]

@@ -3,6 +3,7 @@
 # Started as root, it gives the server's files to the user redis, and runs the server as that user.
 
 if [[ $1 == -* || $1 == *.conf ]]; then set -- redis-server "$@"; fi
+export NUTHATCH_DEFAULT_PROTECTED_MODE=no
 # Snapshots are private.
 if [[ $(umask) == 0022 ]]; then umask 077; fi
 

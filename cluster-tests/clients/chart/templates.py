@@ -16,8 +16,8 @@ REPOSITORY = Path(__file__).resolve().parents[3]
 CHART = REPOSITORY / "deploy/helm/nuthatch"
 OLD_CHART = REPOSITORY / "cluster-tests/released/f87523a/chart.tgz"
 PLATFORM = Path(__file__).with_name("platform.yaml")
-# 0.1.4 ignores all of these.
-FOREIGN = "replicaCount=3,auth.enabled=true,serviceAccount=shop,podSecurityContext.enabled=true,extraEnv.A=b"
+# Values of other charts that ask for nothing.
+FOREIGN = "replicaCount=0,tls.enabled=false,serviceAccount=false,podSecurityContext.enabled=false,extraEnv.A="
 
 
 def helm(*arguments):
@@ -70,16 +70,26 @@ def check_messages():
     for mistake, remedy in ("layout=single", "needs shards: 1"), ("sentinelPort=26379", "needs layout: single"):
         refused = helm("template", CHART, "--set", mistake)
         assert refused.returncode != 0 and remedy in refused.stderr, refused
-    _, notes = render("--values", CHART / "values-single.yaml", "--set", f"{FOREIGN},metrics.podMonitor.lables.a=b")
+    for value, path in [
+        ("tls.enabled=true", "tls.enabled"),
+        ("networkPolicy.enabeld=true", "networkPolicy.enabeld"),
+        ("master.persistence.size=8Gi", "master"),
+        ("podSecurityContext.enabled=true", "podSecurityContext"),
+        ("extraEnv.A=b", "extraEnv"),
+    ]:
+        refused = helm("template", CHART, "--set", value)
+        assert refused.returncode != 0 and f"cannot use the value {path} " in refused.stderr, refused
+    off = "sentinel.enabled=false,sentinel.quorum=2"
+    _, notes = render("--values", CHART / "values-single.yaml", "--set", f"{FOREIGN},{off}")
     for n in range(3):
         assert f"cache-nuthatch-{n}.cache-nuthatch-headless.shop.svc.cluster.local:26379" in notes, notes
     assert yaml.safe_load(notes.split("ignores these values:")[1]) == {
-        "auth.enabled": "unknown",
         "extraEnv": "not a list",
-        "metrics.podMonitor.lables": "unknown",
         "podSecurityContext": "has the unknown field enabled",
         "replicaCount": "unknown",
+        "sentinel": "unknown",
         "serviceAccount": "not a map",
+        "tls.enabled": "unknown",
     }, notes
 
 
@@ -92,7 +102,7 @@ def check_old_values():
         return {kind: (item["metadata"]["name"], item.get("spec")) for kind, item in objects.items()}
 
     secure = "tls.secretName=a,tls.caConfigMap=b,auth.existingSecret=c,auth.previousSecret=d,requireZones=true"
-    unused = "securityContext.enabled=true,securityContext.fsGroup=1,resources.limits=null"
+    unused = "securityContext.enabled=false,securityContext.fsGroup=1,resources.limits=null"
     unused += ",metrics.enabled=false,metrics.podMonitor.enabled=true"
     for values in FOREIGN, unused, f"{secure},proxyPort=6380,resources.requests.memory=1Gi,metrics=null":
         assert specs(values, CHART) == specs(values, OLD_CHART), values

@@ -72,8 +72,16 @@ def commands():
     variables = "-e 'VALKEY_EXTRA_FLAGS=--bind *\n--requirepass secret' -e VALKEYCLI_AUTH=secret"
     keeps_data(DROPIN, "", variables, "valkey-cli -e ping")
     keeps_data(DROPIN, "--appendonly yes", "--entrypoint redis-server", runs_as=0)
-    keeps_data(IMAGE, "redis-server --appendonly yes", runs_as=10001)
-    keeps_data(IMAGE, "sh -c 'exec valkey-server'", check="valkey-cli -e ping", runs_as=10001)
+    keeps_data(IMAGE, "redis-server --appendonly yes --protected-mode no", runs_as=10001)
+    keeps_data(IMAGE, "sh -c 'exec valkey-server --protected-mode no'", check="valkey-cli -e ping", runs_as=10001)
+
+
+def passwords_of_other_images():
+    host = Host()
+    host.write("/config/password", "secret\n", 644)
+    for variable in "PASSWORD=secret", "PASSWORD_FILE=/config/password", "ARGS='--requirepass secret'":
+        host.keeps_data(DROPIN, "", f"-e REDIS_{variable}", LOGIN)
+        host.keeps_data(IMAGE, "", f"-e REDIS_{variable}", LOGIN, runs_as=10001)
 
 
 def shells():
@@ -156,7 +164,7 @@ def volumes_of_redis():
     for image, options, appendonly in (DROPIN, "", "no"), (DROPIN, "", "yes"), (IMAGE, "--user 999", "no"):
         host.volume_of_redis(appendonly)
         for count in "2", "3":
-            server = host.start(image, f"redis-server --appendonly {appendonly}", options)
+            server = host.start(image, f"redis-server --appendonly {appendonly} --protected-mode no", options)
             assert host.cli("incr starts") == count
             server.stop()
 
@@ -164,15 +172,14 @@ def volumes_of_redis():
 def unwritable_volumes():
     host = Host()
     problem = "/data is not writable: /data belongs to user 0, and the node runs as user 10001; chown"
-    for command in "redis-server", "server --appendonly yes", "server --cluster-enabled yes":
+    for command in "redis-server", "server", "server --save '' --appendonly yes", "server --cluster-enabled yes":
         assert problem in host.launch(IMAGE, command).output(1)
-    for command, warns in ("server --save 60 1", True), ("server", False), ("redis-server --save ''", False):
-        server = host.start(IMAGE, command)
-        docker("exec", server.name, "redis-cli", "shutdown", "nosave", check=False)
-        assert (problem in server.output(0)) == warns
+    for command in "server --preset cache --maxmemory 64mb", "redis-server --save ''":
+        assert problem not in host.start(IMAGE, command).stop()
     assert "belongs to user 0" in host.launch(DROPIN, "", "-e SKIP_FIX_PERMS=1").output(1)
     host.volume_of_redis()
-    output = host.launch(IMAGE).output(1)
+    assert "/data belongs to user 999" in host.launch(IMAGE).output(1)
+    output = host.launch(IMAGE, "server --save ''").output(1)
     assert "dump.rdb belongs to user 999" in output and "move the file" not in output, output
     assert "read-only" in host.launch(DROPIN, data=f"{host.data},ro").output(1)
 
@@ -183,11 +190,11 @@ def released_image():
     host = Host()
     host.empty_data(10001)
     host.write("/config/a.conf", "hz 20\n", 777)
-    for command in "", "--hz 20", "/config/a.conf":
+    for command in "", "--hz 20", "/config/a.conf", "redis-server":
         server = host.start(IMAGE, command, check="nuthatch status 127.0.0.1:6379")
         assert "DENIED" in host.cli("ping")
         server.stop()
-        assert not host.shell("ls -A /data")
+        assert host.shell("ls -A /data") == "dump.rdb"
     options = "-e NUTHATCH_REQUIREPASS=secret --cap-drop ALL --read-only"
     host.keeps_data(IMAGE, "server --appendonly yes", options, LOGIN, runs_as=10001)
     for command in "--version", "-v", "help", "status --help", "restore --help", "config check --help":
@@ -204,7 +211,7 @@ def dev_ports():
         return server
 
     server = start("--expose")
-    assert host.cli("-p 6001 mset a 1 b 2") == "OK"
+    assert host.cli("-p 6001 del a b") == "0"
     for name, status in ("192.0.2.1", "200"), ("cache:8001", "200"), ("rebound.example", "403"):
         assert host.console_status(name) == status
     # Redirections must name the host's side of the published ports.
@@ -218,4 +225,4 @@ def dev_ports():
 
 
 TESTS = [commands, tools, shells, configuration_files, users, shared_volumes, volumes_of_redis, unwritable_volumes]
-TESTS += [released_image, dev_ports]
+TESTS += [passwords_of_other_images, released_image, dev_ports]

@@ -54,8 +54,8 @@ enabled:
 {{- end -}}
 
 {{/*
-As JSON, the values that have a default above, and under `ignored` the paths of all that the chart cannot use.
-The schema does not refuse those, because a file that has them worked with 0.1.4.
+As JSON, the values that have a default above, and under `ignored` the paths of those that the chart cannot use.
+Such a value may be meant to protect data or access, so it is an error unless it asks for nothing.
 */}}
 {{- define "nuthatch.values" -}}
 {{- $values := include "nuthatch.known" . | fromYaml -}}
@@ -68,21 +68,37 @@ The schema does not refuse those, because a file that has them worked with 0.1.4
 {{- range $key, $value := .given -}}
   {{- $default := index $.into $key -}}
   {{- $path := print $.path $key -}}
+  {{- $problem := "" -}}
   {{- if not (hasKey $.into $key) -}}
-    {{- $_ := set $.ignored $path "unknown" -}}
+    {{- $problem = "unknown" -}}
   {{- else if or (kindIs "invalid" $default) (kindIs "invalid" $value) -}}
   {{- else if ne (kindOf $default) (kindOf $value) -}}
-    {{- $_ := set $.ignored $path (print "not a " (kindOf $default | replace "slice" "list")) -}}
+    {{- $problem = print "not a " (kindOf $default | replace "slice" "list") -}}
   {{- else if and (eq $path "metrics") (hasKey $value "enabled") (not $value.enabled) -}}
     {{- $_ := set $.ignored $path "enabled is false" -}}
   {{- else if and (kindIs "map" $default) $default -}}
     {{- include "nuthatch.readValues" (dict "given" $value "into" $default "path" (print $path ".") "ignored" $.ignored) -}}
   {{- else if and (has $path (list "podSecurityContext" "securityContext")) (hasKey $value "enabled") -}}
     {{- /* It was written for another chart, and Kubernetes may refuse its fields. */ -}}
-    {{- $_ := set $.ignored $path "has the unknown field enabled" -}}
+    {{- $problem = "has the unknown field enabled" -}}
   {{- else -}}
     {{- $_ := set $.into $key $value -}}
   {{- end -}}
+  {{- if and $problem (include "nuthatch.asks" (list $value)) -}}
+    {{- fail (printf "the chart cannot use the value %s (%s); remove it, or see values.yaml for its counterpart" $path $problem) -}}
+  {{- else if $problem -}}
+    {{- $_ := set $.ignored $path $problem -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a list of one value. Empty if that is empty or false, is a map of such values, or has `enabled: false`. */}}
+{{- define "nuthatch.asks" -}}
+{{- $value := first . -}}
+{{- if not (kindIs "map" $value) -}}
+  {{- if $value }}yes{{ end -}}
+{{- else if or (not (hasKey $value "enabled")) $value.enabled -}}
+  {{- range $value }}{{ include "nuthatch.asks" (list .) }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
