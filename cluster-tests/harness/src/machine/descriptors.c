@@ -162,22 +162,31 @@ int poll(struct pollfd *polled, nfds_t count, int timeout) {
     }
 }
 
+static Registration *registration_of(Descriptor *descriptor, int epoll_fd) {
+    for (int at = 0; at < descriptor->registration_count; at++) {
+        if (descriptor->registrations[at].epoll_fd == epoll_fd) return &descriptor->registrations[at];
+    }
+    return NULL;
+}
+
 int epoll_ctl(int epoll_fd, int operation, int fd, struct epoll_event *event) {
     Descriptor *descriptor = descriptor_of(fd);
     if (!descriptor) {
         if (self) world->kernel_has_changed = true;
         return REAL(epoll_ctl)(epoll_fd, operation, fd, event);
     }
+    Registration *known = registration_of(descriptor, originals[epoll_fd]);
+    if (operation == EPOLL_CTL_ADD && known) return fail_with(EEXIST);
+    if (operation != EPOLL_CTL_ADD && !known) return fail_with(ENOENT);
     if (operation == EPOLL_CTL_DEL) {
-        descriptor->epoll_fd = -1;
+        *known = descriptor->registrations[--descriptor->registration_count];
         return 0;
     }
-    bool is_second = operation == EPOLL_CTL_ADD && descriptor->epoll_fd >= 0;
-    if (is_second || !(event->events & EPOLLET)) abort_simulation("this use of epoll is not simulated");
-    descriptor->epoll_fd = originals[epoll_fd];
-    descriptor->interest = *event;
-    descriptor->reported_changes = descriptor->socket->changes - 1;
-    if (readiness(descriptor->socket)) wake(self->process, DESCRIPTOR_EVENT(descriptor->epoll_fd), INT_MAX);
+    bool is_full = !known && descriptor->registration_count == MAX_REGISTRATIONS;
+    if (is_full || !(event->events & EPOLLET)) abort_simulation("this use of epoll is not simulated");
+    if (!known) known = &descriptor->registrations[descriptor->registration_count++];
+    *known = (Registration){originals[epoll_fd], *event, descriptor->socket->changes - 1};
+    if (readiness(descriptor->socket)) wake(self->process, DESCRIPTOR_EVENT(known->epoll_fd), INT_MAX);
     return 0;
 }
 
@@ -186,11 +195,12 @@ static int collect_events(int epoll_fd, struct epoll_event *events, int most) {
     for (int index = 0; index < world->descriptor_count && count >= 0 && count < most; index++) {
         Descriptor *descriptor = &world->descriptors[index];
         Socket *socket = descriptor->socket;
-        if (!socket || descriptor->epoll_fd != epoll_fd || socket->owner != self->process) continue;
-        if (descriptor->reported_changes == socket->changes) continue;
-        descriptor->reported_changes = socket->changes;
-        uint32_t ready = readiness(socket) & (descriptor->interest.events | EPOLLERR | EPOLLHUP);
-        if (ready) events[count++] = (struct epoll_event){ready, descriptor->interest.data};
+        if (!socket || socket->owner != self->process) continue;
+        Registration *known = registration_of(descriptor, epoll_fd);
+        if (!known || known->reported_changes == socket->changes) continue;
+        known->reported_changes = socket->changes;
+        uint32_t ready = readiness(socket) & (known->interest.events | EPOLLERR | EPOLLHUP);
+        if (ready) events[count++] = (struct epoll_event){ready, known->interest.data};
     }
     return count;
 }

@@ -147,14 +147,22 @@ typedef struct Socket {
     Packet packets[MAX_PACKETS];
 } Socket;
 
+/* A descriptor's entry in one epoll instance. */
+typedef struct {
+    int epoll_fd;
+    struct epoll_event interest;
+    uint64_t reported_changes;
+} Registration;
+
+/* Every IO thread and the replication thread may poll a replica's link. */
+enum { MAX_REGISTRATIONS = 9 };
+
 /* A file descriptor of a socket. */
 typedef struct {
     /* NULL in an unused record. */
     Socket *socket;
-    /* -1 unless it is registered. */
-    int epoll_fd;
-    struct epoll_event interest;
-    uint64_t reported_changes;
+    int registration_count;
+    Registration registrations[MAX_REGISTRATIONS];
 } Descriptor;
 
 /* It lies at the same address in every process. Each count is the highest index that was ever used, plus one. */

@@ -60,8 +60,9 @@ void notify(Socket *socket) {
     wake(socket->owner, ANY_DESCRIPTOR_EVENT, INT_MAX);
     for (int index = 0; index < world->descriptor_count; index++) {
         Descriptor *descriptor = &world->descriptors[index];
-        if (descriptor->socket == socket && descriptor->epoll_fd >= 0) {
-            wake(socket->owner, DESCRIPTOR_EVENT(descriptor->epoll_fd), INT_MAX);
+        if (descriptor->socket != socket) continue;
+        for (int at = 0; at < descriptor->registration_count; at++) {
+            wake(socket->owner, DESCRIPTOR_EVENT(descriptor->registrations[at].epoll_fd), INT_MAX);
         }
     }
 }

@@ -27,7 +27,7 @@ void attach_descriptor(int fd, Socket *socket) {
     while (index < MAX_SOCKETS && world->descriptors[index].socket) index++;
     if (index == MAX_SOCKETS || fd >= MAX_FDS) abort_simulation("too many descriptors");
     world->descriptor_count = MAX(world->descriptor_count, index + 1);
-    world->descriptors[index] = (Descriptor){.socket = socket, .epoll_fd = -1};
+    world->descriptors[index] = (Descriptor){.socket = socket};
     descriptors[fd] = &world->descriptors[index];
 }
 
