@@ -14,7 +14,7 @@ x-node: &node
     dockerfile: deploy/Dockerfile
   command: >-
     server --cluster-enabled yes --cluster-layout single --join node-1:6379,node-2:6379,node-3:6379
-    --proxy-port 6380 --sentinel-port 26379 --cluster-durability insync
+    --proxy-port 6380 --sentinel-port 26379
     --appendonly yes --memory-limit 640mb --http-port 8080 --http-bind 0.0.0.0
   networks:
     default:

@@ -120,9 +120,6 @@ fn measure(binary: &str) -> io::Result<Vec<(&'static str, f64)>> {
         ("forwarded-set", &["SET", KEY, &value], replica.port + 1, &[CONNECTION, LINK]),
     ] {
         let mut connection = connect(port)?;
-        if words[0] == "SET" {
-            connection.ask("CLIENT DURABILITY insync")?;
-        }
         let profiles = profile(&mut || send(primary, &mut connection, words))?;
         counts.push((name, instructions_in(&profiles, functions)?));
     }

@@ -97,7 +97,7 @@ def main():
     print(f"A failure leaves its logs in {root}", flush=True)
     port = free_ports(PORTS)
     # With the longer timeout, a busy machine causes no unplanned failover.
-    options = "--cluster-durability insync --appendonly yes --proxy-drain-delay 1000 --cluster-failover-timeout 5000"
+    options = "--appendonly yes --proxy-drain-delay 1000 --cluster-failover-timeout 5000"
     options += f" --proxy-balancer 127.0.0.1:{port + HAPROXY_OFFSET}"
     cluster = start_single(arguments.binary, root, port, options.split(), http=True)
     run_restarts(cluster, root, arguments.restarts)

@@ -141,6 +141,17 @@ def check_held_cluster_is_refused(old: str, new: str, held_version: int) -> None
     print("a held cluster is refused, and starts after a full stop")
 
 
+def check_async_is_kept(old: str, new: str) -> None:
+    """The old release does not store `async`. The first upgraded node must not overrule it with its own default."""
+    nodes = harness.start(old, harness.free_ports(3), 1, 2, ["--cluster-durability", "async"])
+    for node in nodes:
+        restart(nodes, node, new)
+        for other in nodes:
+            assert "async" in call(other.port, "CONFIG", "GET", "cluster-durability")
+    for node in nodes:
+        node.stop()
+
+
 def main(old: str, new: str) -> None:
     nodes = harness.start(old, harness.free_ports(8))
     old_version = version(nodes[0])
@@ -162,6 +173,7 @@ def main(old: str, new: str) -> None:
         check_old_release_is_shut_out(nodes, old, new, old_version)
         print("the old release is shut out")
     check_held_cluster_is_refused(old, new, old_version - 1)
+    check_async_is_kept(old, new)
 
 
 if __name__ == "__main__":

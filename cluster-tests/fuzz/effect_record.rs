@@ -41,9 +41,11 @@ fn is_harmless(data: &[u8]) -> bool {
                 append(&mut again, record.db, record.slot, &effect).expect("it is as short as it was");
                 // Eviction history may stand between the length and the effect.
                 let length = again.iter().take_while(|&&byte| byte > 0x7F).count() + 1;
-                assert!(bytes.ends_with(&again[length..]));
+                assert!(bytes.ends_with(&again[length + 1..]));
+                // The head's version says whether events follow.
+                assert_eq!(bytes[taken - (again.len() - length)] & 0x1F, again[length] & 0x1F);
             }
-            Change::Object { .. } => {}
+            Change::Object { .. } | Change::Event(_) => {}
         }
         rest = behind;
     }

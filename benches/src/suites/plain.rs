@@ -69,8 +69,7 @@ fn kill_valkey(bench: &Bench) -> io::Result<[f64; 2]> {
 }
 
 fn start_nuthatch(bench: &Bench, shape: Shape) -> io::Result<Vec<Server>> {
-    let spec =
-        bench.subject().with("--cluster-durability insync --proxy-port {port1} --sentinel-port {port2}");
+    let spec = bench.subject().with("--proxy-port {port1} --sentinel-port {port2}");
     if let Shape::Sharded { shards, replicas } = shape {
         return cluster::start(&spec, &bench.both_cpus, shards, replicas / shards);
     }
@@ -218,9 +217,9 @@ fn fan_out(nodes: &[Server], port: u16) -> io::Result<f64> {
 /// Beside direct writes, or beside the forwarded ones of `--baseline`.
 fn forwarded_writes(bench: &Bench) -> io::Result<()> {
     let scenarios = [
-        scenario("forward-set16", SET, 16, 8.0),
-        scenario("forward-insync-set1", SET, 1, 1.0).with("--cluster-durability insync"),
-        scenario("forward-insync-set16", SET, 16, 8.0).with("--cluster-durability insync"),
+        scenario("forward-async-set16", SET, 16, 8.0).with("--cluster-durability async"),
+        scenario("forward-insync-set1", SET, 1, 1.0),
+        scenario("forward-insync-set16", SET, 16, 8.0),
     ];
     for scenario in scenarios.iter().filter(|scenario| bench.wants(&[scenario.name])) {
         let start = |spec: &ServerSpec| {

@@ -170,15 +170,15 @@ pub(super) fn features(bench: &Bench) -> io::Result<()> {
 pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
     for (scenario, replicas_without) in [
         (scenario("replica-set16", SET, 16, 16.0), 0),
-        (
-            scenario("insync-set16", SET, 16, 16.0)
-                .with("--cluster-durability insync --cluster-min-insync 2")
-                .timed(),
-            1,
-        ),
+        (scenario("insync-set16", SET, 16, 16.0).with("--cluster-min-insync 2").timed(), 1),
     ] {
         if bench.wants(&[scenario.name]) {
-            let without = cluster::start(bench.subject(), &bench.both_cpus, 1, replicas_without)?;
+            let without = cluster::start(
+                &bench.subject().with("--cluster-durability async"),
+                &bench.both_cpus,
+                1,
+                replicas_without,
+            )?;
             let with = cluster::start(&bench.subject().with(scenario.options), &bench.both_cpus, 1, 1)?;
             with[0].wait_for("SET ready 1", |reply| reply == "OK")?;
             bench.load(&[Target::direct(&without[..1]), Target::direct(&with[..1])], &scenario)?;

@@ -16,8 +16,7 @@ const KEYS_PER_SLOT: usize = 200;
 
 pub(super) fn run(bench: &Bench) -> io::Result<()> {
     bench.measure(["reshard"], "s", &bench.specs, |spec| {
-        let options = if spec.is_nuthatch() { "--cluster-durability insync" } else { "" };
-        let nodes = cluster::start(&spec.with(options), &bench.both_cpus, 3, 1)?;
+        let nodes = cluster::start(spec, &bench.both_cpus, 3, 1)?;
         let keys = fill(&nodes[0], SLOTS)?;
         let (duration, _) = beside_writes(&nodes[0], SHORT_STRINGS, &keys, true, || reshard(&nodes, SLOTS))?;
         nodes[1].wait_for("DBSIZE", |size| size == keys.len().to_string())?;

@@ -94,7 +94,7 @@ def check_messages():
 
 
 def check_old_values():
-    """Values of 0.1.4 give the objects that they gave."""
+    """Values of 0.1.4 give the objects that they gave, but for the failover timeout that the chart now sets."""
 
     def specs(values, chart):
         objects, _ = render("--set", f"image.tag=same,{values}", chart=chart)
@@ -105,7 +105,7 @@ def check_old_values():
     unused = "securityContext.enabled=false,securityContext.fsGroup=1,resources.limits=null"
     unused += ",metrics.enabled=false,metrics.podMonitor.enabled=true"
     for values in FOREIGN, unused, f"{secure},proxyPort=6380,resources.requests.memory=1Gi,metrics=null":
-        assert specs(values, CHART) == specs(values, OLD_CHART), values
+        assert specs(values, CHART) == specs(f"{values},config.cluster-failover-timeout=2000", OLD_CHART), values
 
 
 def check_memory():

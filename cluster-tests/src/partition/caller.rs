@@ -20,6 +20,9 @@ use crate::sim::random::Random;
 /// How long a client waits for a connection, and for a reply.
 const PATIENCE: Duration = Duration::from_millis(500);
 
+/// The same of one that leaves while its write waits for a silent replica.
+const SHORT_PATIENCE: Duration = Duration::from_millis(200);
+
 /// The same of one that is there when a stopped node goes on.
 const LONG_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -86,6 +89,11 @@ impl Caller {
     /// The same, and waits for that node through every stop.
     pub fn patient(addresses: &[SocketAddr], node: usize) -> Self {
         Self { patience: LONG_PATIENCE, ..Self::fixed(addresses, node, Random::new(0)) }
+    }
+
+    /// Gives up sooner, unless it asks a proxy port: no request may fail there.
+    pub(super) fn impatient(self) -> Self {
+        if self.is_proxied { self } else { Self { patience: SHORT_PATIENCE, ..self } }
     }
 
     /// In the single layout, asks for redirections: otherwise a replica would answer reads from its own copy.

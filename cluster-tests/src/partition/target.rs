@@ -119,8 +119,8 @@ impl Target {
                 more("memory-limit", "0");
                 // A scenario that needs snapshots asks for them.
                 more("save", "");
-                if mode == Mode::InSync {
-                    more("cluster-durability", "insync");
+                if mode == Mode::Async {
+                    more("cluster-durability", "async");
                 }
             }
             Self::Redis | Self::Valkey => {

@@ -39,6 +39,9 @@ use crate::sim::random::Random;
 /// How many clients of a shard write and read.
 const CLIENTS_PER_SHARD: usize = 16;
 
+/// One in so many of them times out early, and leaves.
+const IMPATIENT_EVERY: usize = 7;
+
 /// How many do more.
 const COMPOSERS_PER_SHARD: usize = 8;
 
@@ -170,6 +173,9 @@ impl Workload {
             let share = share(fixed.unwrap_or(number));
             let caller = match fixed {
                 Some(node) => Caller::fixed(addresses, node, Random::new(0)).for_layout(journal),
+                None if number % IMPATIENT_EVERY == IMPATIENT_EVERY - 1 => {
+                    mobile(share, &mut random).impatient()
+                }
                 None => mobile(share, &mut random),
             };
             let (id, choice, journal) = (identity(number), Random::new(random.bits()), Arc::clone(journal));

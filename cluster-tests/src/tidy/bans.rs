@@ -58,7 +58,7 @@ const MESSAGES: [Ban; 2] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 21] = [
+const UNSAFE_FILES: [&str; 22] = [
     // One system call between fork and exec.
     "cluster-tests/harness/src/launch.rs",
     // Calls into the scheduler's preloaded library.
@@ -96,10 +96,14 @@ const UNSAFE_FILES: [&str; 21] = [
     "server/node/src/sys/daemon.rs",
     // What runs before `main`.
     "server/node/src/sys/before_main.rs",
+    // One call of tokio that has no safe form.
+    "server/node/src/sys/polling.rs",
 ];
 
 /// The server's files that may have thread-locals. A request's state belongs in its session or its memory, where a wait keeps it.
-const THREAD_LOCAL_FILES: [&str; 16] = [
+const THREAD_LOCAL_FILES: [&str; 17] = [
+    // The replication thread's state, for the hooks of its runtime.
+    "server/node/src/cluster/replication/exchange.rs",
     // The allocator's counts and caches.
     "server/node/src/sys/allocator.rs",
     "server/node/src/sys/slabs.rs",

@@ -70,7 +70,7 @@ fn only_a_value_that_another_member_lacks_is_reported() {
 #[test]
 fn a_long_failover_timeout_tolerates_pauses_and_can_be_lowered() {
     simulate!();
-    let mut nodes = shard::<3>(&["--cluster-failover-timeout", "30000"]);
+    let mut nodes = shard::<3>(&["--cluster-failover-timeout", "30000", "--cluster-durability", "async"]);
     eventually("the timeout applies", || {
         nodes.iter().all(|node| value(node, "cluster-failover-timeout") == "30000")
     });

@@ -101,6 +101,7 @@ enum Traffic {
     LargeValue,
     SlowerLink,
     Resharding,
+    ImpatientClients,
 }
 
 #[test]
@@ -127,8 +128,14 @@ fn nothing_happens_without_a_cause() {
     let before = events(&cluster);
     assert_eq!(before.iter().find(|line| line.contains(" warning ")), None);
 
-    let mut steps =
-        [Traffic::Pipelines, Traffic::Pages, Traffic::LargeValue, Traffic::SlowerLink, Traffic::Resharding];
+    let mut steps = [
+        Traffic::Pipelines,
+        Traffic::Pages,
+        Traffic::LargeValue,
+        Traffic::SlowerLink,
+        Traffic::Resharding,
+        Traffic::ImpatientClients,
+    ];
     random.shuffle(&mut steps);
     for step in steps {
         eprintln!("{step:?}");
@@ -153,6 +160,20 @@ fn nothing_happens_without_a_cause() {
                 cluster.migrate(MOVING_SLOT..=MOVING_SLOT + 100, 0);
             }),
             Traffic::Resharding => {}
+            Traffic::ImpatientClients => {
+                let route = Route::new(primary, &cluster[2]);
+                route.shape(1, 5 * MB as u64);
+                thread::scope(|threads| {
+                    threads.spawn(|| burst(primary, 8, 1, MB));
+                    for _ in 0..10 {
+                        let mut impatient = primary.connect();
+                        impatient.send("SET {f}seen 1\r\nBRPOP {f}jobs 0\r\n");
+                        thread::sleep(Duration::from_millis(100));
+                    }
+                });
+                eventually("they have left", || primary.number("blocked_clients") == 0);
+                assert_eq!(primary.last_reply(&["LPUSH {f}jobs a", "DEL {f}jobs"]), ":1");
+            }
         }
         await_applied(primary, replicas);
         assert_no_event_since(&cluster, &before);
@@ -204,9 +225,9 @@ fn a_link_that_trickles_costs_the_replica_its_place_and_not_the_primary() {
 }
 
 #[test]
-fn writes_wait_before_they_run_and_reads_do_not() {
+fn large_writes_wait_within_the_memory_limit_and_reads_do_not() {
     simulate!();
-    let [primary, replica, _third] = shard(&["--repl-backlog-size", "1mb"]);
+    let [primary, replica, _third] = shard(&["--repl-backlog-size", "1mb", "--memory-limit", "128mb"]);
     let link = primary.link_to(&replica);
     link.shape(Duration::ZERO, Some(20 * MB as u64));
     let full_resyncs = primary.number("sync_full");
@@ -214,8 +235,8 @@ fn writes_wait_before_they_run_and_reads_do_not() {
         let writers = threads.spawn(|| burst(&primary, 80, 1, MB));
         while !writers.is_finished() {
             let began = Instant::now();
-            assert!(primary.number("mem_backlog") < 32 * MB as u64);
-            assert_eq!(primary.run("EXISTS {f}absent"), "0");
+            assert!(primary.number("mem_backlog") < 64 * MB as u64);
+            assert_eq!(primary.run("EXISTS {b}absent"), "0");
             assert!(began.elapsed() < Duration::from_millis(300));
             thread::sleep(Duration::from_millis(50));
         }
@@ -226,24 +247,21 @@ fn writes_wait_before_they_run_and_reads_do_not() {
 }
 
 #[test]
-fn a_write_that_waits_is_refused_when_the_primary_is_cut_off() {
+fn a_reply_that_is_paced_becomes_an_error_when_the_primary_is_cut_off() {
     simulate!();
-    let [primary, replica, third] = shard(&[]);
+    let [primary, replica, third] = shard(&["--cluster-durability", "async"]);
     let links = [primary.link_to(&replica), primary.link_to(&third)];
     links[0].shape(Duration::ZERO, Some(4 * MB as u64));
     thread::scope(|threads| {
-        threads.spawn(|| primary.connect().call(&["SET", "large", &text(0, 30 * MB)]));
-        eventually("the large write has run", || primary.run("EXISTS large") == "1");
-        let waiting = threads.spawn(|| primary.connect().ask("SET small 1").expect("the write is answered"));
+        let waiting = threads.spawn(|| {
+            primary.connect().call(&["SET", "large", &text(0, 30 * MB)]).expect("the write is answered")
+        });
         eventually("writes wait", || primary.number("sync_throttled_ms") > 100);
         for link in &links {
             link.cut();
         }
         let reply = waiting.join().expect("the client ends");
-        assert!(
-            matches!(&reply, Frame::Error(error) if error.starts_with("CLUSTERDOWN") || error.starts_with("MOVED")),
-            "{reply:?}"
-        );
+        assert!(matches!(&reply, Frame::Error(error) if error.starts_with("UNCERTAIN")), "{reply:?}");
     });
 }
 

@@ -97,8 +97,10 @@ fn keyspace_events_keep_the_order_of_the_log() {
     simulate!();
     let [primary, replica] = start();
     replica.ok("CONFIG SET notify-keyspace-events E$");
+    // The replica's acknowledgement tells the primary which events it wants.
+    assert_eq!(primary.last_reply(&["SET first 1", "WAIT 1 0"]), ":1");
     let mut subscriber = replica.connect();
-    run_all(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
+    run_all(&mut subscriber, "SUBSCRIBE __keyevent@0__:incrby");
     assert!(write_passes(&mut primary.connect()));
     let counters = (0..COUNTERS).map(|number| format!("counter:{number}"));
     for key in counters.chain(["left", "right"].map(str::to_owned)).cycle().take(100 * (COUNTERS + 2)) {

@@ -55,43 +55,41 @@ fn a_subscriber_finds_the_write_that_preceded_the_message() {
 }
 
 #[test]
-fn a_replica_that_has_lost_its_primary_still_delivers_messages() {
+fn a_replica_that_has_lost_its_primary_disconnects_the_subscriber() {
     simulate!();
     let [primary, replica, other] = single_layout::start(&[]);
     let mut subscriber = subscriber(&replica, "SUBSCRIBE");
     let link = primary.link_to(&replica);
     link.cut();
     other.run("PUBLISH changed late");
-    assert!(format!("{:?}", subscriber.frame()).contains("late"));
+    assert_eq!(subscriber.hear(), "");
 }
 
 #[test]
-fn messages_that_have_waited_do_not_overflow_a_subscriber() {
+fn messages_wait_up_to_a_bound_and_none_comes_early() {
     simulate!();
-    let options = ["--enable-debug-command", "yes", "--client-output-buffer-limit", "pubsub 8mb 8mb 60"];
-    let [primary, replica, other] = single_layout::start(&options);
-    let mut subscriber = subscriber(&replica, "SUBSCRIBE");
-    let mut publisher = other.connect();
-    let mut writer = primary.connect();
-    std::thread::scope(|threads| {
-        threads.spawn(|| replica.ok("DEBUG SLEEP 3"));
-        threads.spawn(|| {
+    for (sizes, fits) in [(&[100_000; 100][..], true), (&[20_000_000, 1], true), (&[100_000; 200], false)] {
+        let [primary, replica, other] = single_layout::start(&["--enable-debug-command", "yes"]);
+        let mut subscriber = subscriber(&replica, "SUBSCRIBE");
+        let mut publisher = other.connect();
+        std::thread::scope(|threads| {
+            threads.spawn(|| replica.ok("DEBUG SLEEP 3"));
             std::thread::sleep(Duration::from_millis(100));
-            writer.run("SET a 1");
-            for number in 0..200 {
-                publisher.run_words(&[
-                    "PUBLISH",
-                    "changed",
-                    &format!("{number:03}{}", text(number, 100_000)),
-                ]);
+            primary.run("SET a 1");
+            for (number, size) in sizes.iter().enumerate() {
+                publisher.run_words(&["PUBLISH", "changed", &format!("{number:03}{}", text(number, *size))]);
                 std::thread::sleep(Duration::from_millis(5));
             }
         });
-        for number in 0..200 {
-            let message = subscriber.frame().expect("the subscriber stays connected");
-            assert!(crate::proxy::flatten(&message)[2].starts_with(&format!("{number:03}")));
+        if fits {
+            for number in 0..sizes.len() {
+                let message = subscriber.frame().expect("the subscriber stays connected");
+                assert!(crate::proxy::flatten(&message)[2].starts_with(&format!("{number:03}")));
+            }
+        } else {
+            assert_eq!(subscriber.hear(), "");
         }
-    });
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 extern crate nuthatch_harness;
 
 mod admission;
+mod back_pressure;
 mod backup;
 mod balancing;
 mod client;
@@ -15,6 +16,7 @@ mod cluster;
 mod cluster_options;
 mod compatibility;
 mod compression;
+mod confirmed_writes;
 mod connections;
 mod copies;
 mod cpu_weights;

@@ -5,7 +5,6 @@ replicasPerShard: 2
 proxyPort: 6380
 sentinelPort: 26379
 
-# A queue must lose jobs neither to a failover nor to eviction.
+# A queue must not lose jobs to eviction.
 config:
-  cluster-durability: insync
   maxmemory-policy: noeviction

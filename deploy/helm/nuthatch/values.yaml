@@ -51,6 +51,8 @@ config:
   appendonly: "yes"
   maxmemory-policy: allkeys-s3fifo
   log-format: json
+  # Pods that share a machine stall for longer than the server's default of 500 ms.
+  cluster-failover-timeout: "2000"
 
 # A node fills its container's memory limit, and stays within it. The memory request follows the limit.
 resources:

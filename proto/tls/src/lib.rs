@@ -12,6 +12,7 @@ pub mod authority;
 mod certificate;
 mod chain;
 mod connector;
+mod detached;
 mod diagnose;
 #[cfg(feature = "flags")]
 mod flags;
@@ -33,6 +34,8 @@ pub use self::acceptor::{Acceptor, ClientAuth};
 use self::algorithms::provider;
 pub use self::certificate::Certificate;
 pub use self::connector::Connector;
+#[doc(hidden)]
+pub use self::detached::Detached;
 pub use self::diagnose::unusable_authorities;
 #[cfg(feature = "flags")]
 pub use self::flags::Flags;

@@ -14,37 +14,58 @@ use crate::{Certificate, Connector};
 
 /// A TLS connection after its handshake.
 #[derive(Debug)]
-pub struct Encrypted(Box<TlsStream<TcpStream>>);
+pub struct Encrypted(Option<Box<TlsStream<TcpStream>>>);
 
 impl Encrypted {
     pub(crate) fn new(stream: TlsStream<TcpStream>) -> Self {
-        Self(Box::new(stream))
+        Self(Some(Box::new(stream)))
+    }
+
+    fn inner(&self) -> &TlsStream<TcpStream> {
+        self.0.as_ref().expect("only `into_parts` takes it")
+    }
+
+    fn inner_mut(&mut self) -> &mut TlsStream<TcpStream> {
+        self.0.as_mut().expect("only `into_parts` takes it")
+    }
+
+    pub(crate) fn into_parts(mut self) -> (TcpStream, rustls::Connection) {
+        match *self.0.take().expect("only this takes it") {
+            TlsStream::Client(stream) => {
+                let (socket, session) = stream.into_inner();
+                (socket, session.into())
+            }
+            TlsStream::Server(stream) => {
+                let (socket, session) = stream.into_inner();
+                (socket, session.into())
+            }
+        }
     }
 
     /// The socket, for its addresses, options and readiness.
     pub fn socket(&self) -> &TcpStream {
-        self.0.get_ref().0
+        self.inner().get_ref().0
     }
 
     /// The socket, for registering it with another runtime.
     #[doc(hidden)]
     pub fn socket_mut(&mut self) -> &mut TcpStream {
-        self.0.get_mut().0
+        self.inner_mut().get_mut().0
     }
 
     /// The verified certificate of the other side.
     pub fn peer_certificate(&self) -> Option<Certificate> {
-        Certificate::parse(self.0.get_ref().1.peer_certificates()?.first()?)
+        Certificate::parse(self.inner().get_ref().1.peer_certificates()?.first()?)
     }
 
     /// Whether encrypted bytes wait for room in the socket.
     pub fn has_unsent(&self) -> bool {
-        self.0.get_ref().1.wants_write()
+        self.inner().get_ref().1.wants_write()
     }
 
     /// Ready when a read may succeed, which includes data that is already decrypted.
     pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let (socket, session) = self.0.get_ref();
+        let (socket, session) = self.inner().get_ref();
         if session.wants_read() { socket.poll_read_ready(cx) } else { Poll::Ready(Ok(())) }
     }
 
@@ -61,7 +82,7 @@ impl Encrypted {
         room[..count].copy_from_slice(&slices[..count]);
         let (mut rest, mut taken) = (&mut room[..count], 0);
         while rest.iter().any(|slice| !slice.is_empty()) {
-            let mut writer = match &mut *self.0 {
+            let mut writer = match self.inner_mut() {
                 TlsStream::Client(stream) => stream.get_mut().1.writer(),
                 TlsStream::Server(stream) => stream.get_mut().1.writer(),
             };
@@ -83,12 +104,12 @@ impl Encrypted {
     /// Tells the other side that nothing more follows. Reading is still possible.
     #[doc(hidden)]
     pub async fn shutdown(&mut self) -> io::Result<()> {
-        std::future::poll_fn(|cx| Pin::new(&mut *self.0).poll_shutdown(cx)).await
+        std::future::poll_fn(|cx| Pin::new(self.inner_mut()).poll_shutdown(cx)).await
     }
 
     fn try_flush(&mut self) -> io::Result<()> {
         while self.has_unsent() {
-            let written = match &mut *self.0 {
+            let written = match self.inner_mut() {
                 TlsStream::Client(stream) => {
                     let (socket, session) = stream.get_mut();
                     session.write_tls(&mut NonBlocking(socket))
@@ -109,8 +130,10 @@ impl Encrypted {
 impl Drop for Encrypted {
     /// Without `close_notify`, OpenSSL reports an orderly close as an error.
     fn drop(&mut self) {
-        self.0.get_mut().1.send_close_notify();
-        let _ = self.try_flush();
+        if let Some(stream) = &mut self.0 {
+            stream.get_mut().1.send_close_notify();
+            let _ = self.try_flush();
+        }
     }
 }
 
@@ -120,7 +143,7 @@ impl AsyncRead for Encrypted {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer).map(|read| match read {
+        Pin::new(self.inner_mut()).poll_read(cx, buffer).map(|read| match read {
             // Many peers omit `close_notify`. Every protocol above has lengths and detects truncation itself.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
             read => read,
@@ -196,7 +219,7 @@ impl Stream {
             Self::Plain(socket) => TcpStream::from_std(socket.into_std()?).map(Self::Plain),
             Self::Tls(mut stream) => {
                 // The socket cannot be taken out of the session, so a duplicate replaces it.
-                let socket = stream.0.get_mut().0;
+                let socket = stream.socket_mut();
                 *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
                 Ok(Self::Tls(stream))
             }
@@ -206,7 +229,7 @@ impl Stream {
     fn writer(self: Pin<&mut Self>) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket),
-            Self::Tls(stream) => Pin::new(&mut *stream.0),
+            Self::Tls(stream) => Pin::new(stream.inner_mut()),
         }
     }
 }

@@ -12,10 +12,10 @@ use crate::reservation::{Load, Reservations};
 /// The least history that the default backlog keeps in a large node.
 pub(crate) const HISTORY_MIN: u64 = 4 * MIB;
 
-/// The most that in-sync replicas may lack before writes wait. It fills the largest window twice.
-const IN_SYNC_LAG_MAX: u64 = 16 * MIB;
+/// The most that the log keeps for a joining replica beyond the backlog. It fills the largest window twice.
+const JOINING_LAG_MAX: u64 = 16 * MIB;
 
-/// The most that a backlog keeps for them beyond its size. Only requests that are running, and eviction, can add so much.
+/// The most that a backlog keeps for replicas beyond its size. Only requests that are running, and eviction, can add so much.
 const PINNED_MAX: u64 = 1024 * MIB;
 
 /// How long the demand of a replica holds. It repeats it at least once a second.
@@ -593,13 +593,13 @@ impl<P: Process> Budget<P> {
         BacklogSize { history: size.history.min(configured), ..size }
     }
 
-    /// How many bytes of the log in-sync replicas may lack before writes wait, whatever the backlog's size.
-    pub fn in_sync_lag(&self) -> u64 {
-        let Some(limit) = self.process_limit() else { return IN_SYNC_LAG_MAX };
-        Share::Lag.of(limit).clamp(self.history_min(), IN_SYNC_LAG_MAX)
+    /// How many bytes of the log a joining replica may lack, whatever the backlog's size.
+    pub fn joining_lag(&self) -> u64 {
+        let Some(limit) = self.process_limit() else { return JOINING_LAG_MAX };
+        Share::Lag.of(limit).clamp(self.history_min(), JOINING_LAG_MAX)
     }
 
-    /// How many bytes the log keeps for them at most.
+    /// How many bytes the log keeps for replicas at most.
     pub fn pinned_backlog(&self) -> u64 {
         self.process_limit().map_or(PINNED_MAX, |limit| Share::Backlog.of(limit).min(PINNED_MAX))
     }

@@ -69,11 +69,20 @@ impl Default for Limits {
     }
 }
 
+/// How often the time for a handover doubles.
+const PAUSE_DOUBLINGS_MAX: u32 = 3;
+
 impl Limits {
     /// The limits for a lease of that length. A cluster that tolerates longer stalls of a primary tolerates them in a handover too.
     pub fn with_lease(lease_ms: u64) -> Self {
         let base = Self::default();
         Self { pause_ms: lease_ms / 2, silence_ms: base.silence_ms.max(lease_ms), ..base }
+    }
+
+    /// The limits after so many handovers in a row have timed out. On a busy machine, the same time would never suffice.
+    #[must_use]
+    pub fn after_timeouts(self, count: u32) -> Self {
+        Self { pause_ms: (self.pause_ms << count.min(PAUSE_DOUBLINGS_MAX)).min(self.silence_ms), ..self }
     }
 
     /// Whether one side has heard nothing of the other for too long.

@@ -35,6 +35,7 @@ pub mod flow;
 pub mod freshness;
 mod member;
 pub mod message;
+pub mod pacing;
 pub mod position;
 mod primary;
 mod replica;

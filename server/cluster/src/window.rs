@@ -104,6 +104,10 @@ impl Window {
         self.sizes[0].max(self.sizes[1]).min(max).min(WINDOW_MAX).max(self.min)
     }
 
+    pub(crate) fn round_trip_ms(&self) -> u64 {
+        self.round_trip_ms
+    }
+
     /// How many bytes are unacknowledged.
     pub(crate) fn in_flight(&self) -> u64 {
         self.sent - self.acked

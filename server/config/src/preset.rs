@@ -15,6 +15,12 @@ impl Values {
         if option == option!("hash-max-listpack-value") && self.get(option!("value-compression")) == "yes" {
             return "1024";
         }
+        // That option serves only `async` connections.
+        if option == option!("cluster-durability")
+            && self.get(option!("cluster-writes-when-cut-off")) == "yes"
+        {
+            return "async";
+        }
         self.preset_value(option).unwrap_or(option.default)
     }
 }

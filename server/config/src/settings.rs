@@ -71,6 +71,8 @@ impl Settings {
         settings.derive_persistence(values);
         settings.noteworthy = if settings.slot_stats { 0 } else { settings.lowest_threshold() };
         settings.replication.has_default_backlog = !values.is_given(option!("repl-backlog-size"));
+        settings.replication.is_durability_configured =
+            values.is_given(option!("cluster-durability")) || settings.replication.writes_when_cut_off;
         settings.defrag.is_turned_off = values.is_given(option!("activedefrag")) && !settings.defrag.enabled;
         let (version, dialect) = match settings.compatibility {
             Compatibility::Redis70 => (nuthatch_proto::REDIS_VERSION, Dialect::Redis70),

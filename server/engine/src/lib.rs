@@ -28,7 +28,7 @@ pub mod insight {
 pub use base::charge::{codec_bytes, snapshot_bytes};
 pub use base::error::CommandError;
 pub use base::json_dialect::JsonDialect;
-pub use base::notice::{self, Classes, NoNotices, NoticeSink};
+pub use base::notice::{self, Classes, Event, NoNotices, NoticeSink};
 pub use base::padded::Padded;
 pub use base::prefetch::value as prefetch_value;
 pub use base::rng::Rng;

@@ -45,6 +45,12 @@ pub(crate) struct Bench {
 #[derive(Default)]
 pub(crate) struct Journal(Mutex<Vec<String>>);
 
+impl Journal {
+    pub(crate) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().expect("no test panics while it holds the journal"))
+    }
+}
+
 impl EffectSink for Journal {
     fn emit(&self, _: usize, _: Slot, effect: &Effect<'_>) {
         self.0.lock().expect("no test panics while it holds the journal").push(text_of(*effect));
@@ -52,12 +58,12 @@ impl EffectSink for Journal {
 }
 
 impl NoticeSink for Journal {
-    fn notify(&self, db: usize, _: Classes, event: &'static str, key: &[u8]) {
+    fn notify(&self, db: usize, _: Classes, event: &str, key: &[u8]) {
         let text = format!("{event} {}@{db}", String::from_utf8_lossy(key));
         self.0.lock().expect("no test panics while it holds the journal").push(text);
     }
 
-    fn notify_fields(&self, db: usize, event: &'static str, key: &[u8], fields: &[Box<[u8]>]) {
+    fn notify_fields(&self, db: usize, event: &str, key: &[u8], fields: &[Box<[u8]>]) {
         let text = format!("{event} {}@{db} {}", key.escape_ascii(), fields.join(&b',').escape_ascii());
         self.0.lock().expect("no test panics while it holds the journal").push(text);
     }
@@ -76,6 +82,7 @@ pub(crate) fn text_of(effect: Effect<'_>) -> String {
         Effect::Delete { key } | Effect::Expire { key } => format!("delete {}", s(key)),
         Effect::Reserve { key, capacity } => format!("reserve {} {capacity}", s(key)),
         Effect::Rename { key, to } => format!("rename {} {}", s(key), s(to)),
+        Effect::Move { key, db, to } => format!("move {} {}@{db}", s(key), s(to)),
         Effect::Deadline { key, deadline } => format!("deadline {}{}", s(key), at(deadline)),
         Effect::HashSet { key, field, value } => format!("hset {} {} {}", s(key), s(field), s(value)),
         Effect::HashDeadline { key, field, deadline } => {
@@ -224,12 +231,12 @@ impl Bench {
 
     /// The effects since the last call.
     pub(crate) fn effects(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.effects.0.lock().expect("no test panics while it holds the journal"))
+        self.effects.take()
     }
 
     /// The notices since the last call, as `event key@db`.
     pub(crate) fn notices(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.notices.0.lock().expect("no test panics while it holds the journal"))
+        self.notices.take()
     }
 
     /// Removes what is due now; how many keys that were.

@@ -41,6 +41,7 @@ use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
 use crate::telemetry::counters::Counter;
 use crate::transport::stream::Address;
+use crate::transport::stream::shared::SharedStream;
 
 /// What a client calls itself.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -98,6 +99,8 @@ pub(crate) struct Client {
     exceeded: OnceLock<Limit>,
     /// Whether a command of it waits.
     waits: AtomicBool,
+    /// Whether its replies wait for replicas or the disk.
+    is_held: AtomicBool,
     readonly: AtomicBool,
     is_invalidation_target: AtomicBool,
     /// `CLIENT CAPA cluster`.
@@ -116,6 +119,8 @@ pub(crate) struct Client {
     waker: Mutex<Option<Waker>>,
     labels: Mutex<Option<Box<Labels>>>,
     pushes: Pushes,
+    /// For a Redis replica: its pushes go only there, by whichever thread takes them.
+    sender: OnceLock<std::sync::Weak<SharedStream>>,
     notices: Mutex<Option<Box<maintenance::Subscription>>>,
     /// Whether a maintenance notification may be due.
     has_notices: AtomicBool,
@@ -216,6 +221,7 @@ impl Client {
             account: Mutex::new(Account::new(Arc::clone(&clients.budget))),
             exceeded: OnceLock::new(),
             waits: AtomicBool::new(false),
+            is_held: AtomicBool::new(false),
             readonly: AtomicBool::new(false),
             is_invalidation_target: AtomicBool::new(false),
             is_cluster_aware: AtomicBool::new(false),
@@ -229,6 +235,7 @@ impl Client {
             waker: Mutex::new(None),
             labels: Mutex::new(None),
             pushes: Pushes::default(),
+            sender: OnceLock::new(),
             notices: Mutex::new(None),
             has_notices: AtomicBool::new(false),
             subscriptions: Mutex::new(None),
@@ -404,7 +411,16 @@ impl Client {
             || self.is_primary()
             || self.forwarded.is_some()
             || self.waits.load(Ordering::Acquire)
+            || self.is_held.load(Ordering::Acquire)
             || self.blocked.lock().is_some()
+    }
+
+    /// While the node holds its replies, a client is neither idle nor stalled.
+    pub(crate) fn set_held(&self, is_held: bool) {
+        if !is_held {
+            self.set_active(clock::now());
+        }
+        self.is_held.store(is_held, Ordering::Release);
     }
 
     /// When it last sent or took something.

@@ -35,6 +35,10 @@ const CLOSED: u8 = 4;
 const GROUPED: u8 = 8;
 /// A standby cluster may read the log, or this cluster is one.
 const PAIRED: u8 = 16;
+/// Slots may migrate, or a member may not know records that move a key between slots.
+const SLOTS_APART: u8 = 32;
+/// A replica is copying slots.
+const RESYNCING: u8 = 64;
 
 /// The consumers of a node's writes.
 #[derive(Debug)]
@@ -132,6 +136,21 @@ impl Effects {
 
     pub(crate) fn log_groups(&self, on: bool) {
         self.set(GROUPED, on);
+    }
+
+    /// Whether a key that moves to another slot may be logged without its value. Whoever copies slot by slot says so before the first.
+    fn takes_moves(&self) -> bool {
+        self.state.load(Ordering::SeqCst) & (PAIRED | SLOTS_APART | RESYNCING) == 0
+    }
+
+    pub(crate) fn keep_slots_apart(&self, on: bool) {
+        self.set(SLOTS_APART, on);
+    }
+
+    pub(crate) fn set_resyncing(&self, on: bool) {
+        if on != (self.state.load(Ordering::Relaxed) & RESYNCING != 0) {
+            self.set(RESYNCING, on);
+        }
     }
 
     /// Has nobody hear of any change any more, nor be answered: the end of the node has cut a script short, and what others would

@@ -43,7 +43,6 @@ use self::stream::{Over, Place};
 use self::transfer::Failed;
 use self::wire::{Broken, Duty, Wire};
 use crate::cluster::metadata::propose::ProposeError;
-use crate::cluster::shard::reign::Threshold;
 use crate::dispatch::applied::Stuck;
 use crate::dispatch::thread::Thread;
 use crate::effects::feed::backlog;
@@ -106,11 +105,11 @@ enum Ended {
     ForeignIndexes(ForeignIndexes),
 }
 
-/// An import waits for the shard's in-sync replicas, as clients' writes do. A joining one could overflow the source's buffer.
+/// An import obeys the write limit, as clients do.
 fn await_replicas(node: &Node) {
     let Some(cluster) = &node.cluster else { return };
     let reign = &cluster.replication().reign;
-    while reign.is_throttled(Threshold::InSyncLimit, node.effects.log.tip()) && !node.is_ending() {
+    while reign.pacing.is_over_limit(node.effects.log.tip()) && !node.is_ending() {
         reign.hurry();
         thread::sleep(Duration::from_millis(1));
     }

@@ -23,6 +23,7 @@ pub(crate) mod memory;
 pub(crate) mod mutation;
 pub(crate) mod os;
 pub(crate) mod panics;
+pub(crate) mod polling;
 pub(crate) mod reclaim;
 pub(crate) mod slabs;
 pub(crate) mod supervisor;

@@ -181,6 +181,7 @@ impl Telemetry {
 
     fn add_to(&self, mut sums: Sums) -> Sums {
         self.threads.lock().iter().for_each(|thread| thread.add_to(&mut sums));
+        sums.net_output += totals::SHARED_OUTPUT.load(Ordering::Relaxed);
         for runtime in &*self.runtimes.lock() {
             let busy = runtime.worker_total_busy_duration(0).as_micros();
             sums.cycles += runtime.worker_park_count(0);

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nuthatch_cluster::mutation::{Mutation, Rules};
-use nuthatch_cluster::replication::answer::{Patience, Seen, Stake, Verdict};
+use nuthatch_cluster::replication::answer::{Patience, Seen, Stake, UNKNOWN, Verdict};
 use nuthatch_cluster::replication::durability::Durability;
 use nuthatch_cluster::replication::message::{
     Ack, Append, Fenced, Message, Proposed, Session, Suspect, SyncKind,
@@ -595,7 +595,7 @@ impl Process {
             done.push(Effected::Answer(asker, Answer::Refused));
             return None;
         };
-        let cut_off = now >= standing.writable_until() && self.manner.broken != Some(Mutation::CutOffWrites);
+        let cut_off = now >= standing.lease_until && self.manner.broken != Some(Mutation::CutOffWrites);
         let short =
             |durability| durability == Durability::Insync && standing.in_sync < self.manner.min_insync;
         let reign = standing.epoch.0;
@@ -637,13 +637,13 @@ impl Process {
     /// Sends the replies that are good, and gives up those that may never be.
     fn look(&mut self, now: Time, done: &mut Vec<Effected>) {
         let standing = self.member.as_ref().and_then(Member::standing);
-        let end = self.member.as_ref().map(|member| member.log().end());
+        let is_unbounded = self.manner.broken == Some(Mutation::CutOffWrites);
         let seen = standing.map(|standing| Seen {
             reign: standing.epoch.0,
             commit: standing.commit,
-            end,
             released: standing.released,
-            is_outrun: standing.holds_back(now) && self.manner.broken != Some(Mutation::CutOffWrites),
+            sent: UNKNOWN,
+            async_until: if is_unbounded { standing.lease_until } else { standing.async_until },
             lease_until: standing.lease_until,
             is_enough: standing.in_sync >= self.manner.min_insync,
             is_cut_off: self.patience.is_over(now, standing.lease_until),

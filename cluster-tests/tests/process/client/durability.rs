@@ -20,7 +20,7 @@ async fn is_insync(client: &Client) -> [bool; 3] {
 async fn a_level_holds_on_every_node_and_after_reconnection() -> Outcome {
     simulate!();
     let deployment = Deployment::start(Kind::Cluster);
-    deployment.nodes[0].ok("CONFIG SET cluster-min-insync 2");
+    deployment.nodes[0].ok("CONFIG SET cluster-durability async cluster-min-insync 2");
     let (plain, raw) = (deployment.client().await, deployment.client().await);
     let built = deployment.builder().durability(Durability::InSync).connect().await?;
     eventually("all nodes have the setting", async || is_insync(&built).await == [true; 3]).await;

@@ -95,15 +95,15 @@ fn wait_is_not_for_what_others_write() {
 #[test]
 fn the_durability_that_one_node_is_started_with_is_that_of_all() {
     simulate!();
-    let options: [&[&str]; 3] = [&["--cluster-durability", "insync"], &[], &[]];
+    let options: [&[&str]; 3] = [&["--cluster-durability", "async"], &[], &[]];
     let nodes = form(options.map(|options| Server::start(SERVER, options)));
-    nodes[1].await_text("CONFIG GET cluster-durability", "insync");
+    nodes[1].await_text("CONFIG GET cluster-durability", "async");
 }
 
 #[test]
 fn a_copy_at_a_limited_rate_has_what_is_written_meanwhile() {
     simulate!();
-    let mut nodes = shard(&["--replica-copy-max-rate", "20kb"]);
+    let mut nodes = shard(&["--replica-copy-max-rate", "20kb", "--cluster-durability", "async"]);
     let append = |node: &Server, value: &str| {
         for key in 0..200 {
             wait_for(|| node.poll(&format!("APPEND {key} {value}"))).unwrap();

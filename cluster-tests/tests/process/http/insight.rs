@@ -273,7 +273,7 @@ fn a_cluster_has_a_curve_again_after_a_failover_and_a_resharding() {
     let cluster = Cluster::start_with(Shape::Sharded { shards: 2, replicas: 1 }, |_| {
         let line = format!(
             "--maxmemory 16mb --maxmemory-policy allkeys-lfu --value-compression yes \
-             --cluster-migration-evicts yes --memcached-port {}",
+             --cluster-migration-evicts yes --proxy-order slot --memcached-port {}",
             free_port()
         );
         let mut node = Server::stopped(Kind::Node, SERVER, &Vec::from_iter(line.split(' ')));

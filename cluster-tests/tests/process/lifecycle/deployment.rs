@@ -121,7 +121,7 @@ impl Deployment {
             (can_starve, ("cluster-failover-timeout", "3000")),
             (can_starve, ("proxy-timeout", "30000")),
             (self.has(Compressed), ("value-compression", "yes")),
-            (self.has(Insync), ("cluster-durability", "insync")),
+            (self.has(Async), ("cluster-durability", "async")),
             (self.has(Sharded), ("cluster-databases", "4")),
             (self.has(Sharded) && self.has(Full) && !has_preset, ("cluster-migration-evicts", "yes")),
             (has_preset, ("preset", "cache")),

@@ -26,7 +26,7 @@ macro_rules! steps {
 }
 
 /// Every seed takes the first five, if they apply.
-pub(super) static STEPS: [Step; 37] = steps![
+pub(super) static STEPS: [Step; 38] = steps![
     data::write [],
     faults::restart [],
     faults::pause_sidecar [Sidecar],
@@ -48,6 +48,7 @@ pub(super) static STEPS: [Step; 37] = steps![
     faults::upgrade [Mixed],
     faults::run_neighbour [],
     faults::pause [Sharded, Single],
+    faults::time_out [Sharded, Single],
     faults::step_clock [],
     faults::fill_disk [],
     faults::break_link [Pair],

@@ -5,8 +5,8 @@
 //!
 //! - with `insync`, what was written is on every member of the in-sync set, and these are enough; what was only read is on
 //!   every member of it, so that no failover takes back what a client has seen;
-//! - with `async` the same holds for writes while the members do not keep up, so that clients do not outrun them, and while they lack
-//!   so much that it takes long to send: what follows a very large value is as old as that when it comes there;
+//! - with `async`, what was written has been sent to the replicas that have readers, and a failover would lose nothing that is older
+//!   than the lease. Otherwise it waits as with `insync`;
 //! - always, the lease is good *after* the commands ran. A process may be stopped between any two steps; one that was
 //!   stopped before this look finds the lease over, and one that is stopped behind it is only late.
 //!
@@ -19,10 +19,6 @@ use super::timing::Time;
 
 /// For how long a primary whose lease is over hopes for a new promise before it answers that it is cut off.
 pub(crate) const PATIENCE_MS: u64 = 500;
-
-/// How many bytes of the log the members may lack when an `async` write is answered: on a slow network a part of what such writes may
-/// be old when a failover loses them.
-pub(crate) const OWED_MAX: u64 = 16 * 1024 * 1024;
 
 /// An offset that nobody has looked up: no log is as long.
 pub const UNKNOWN: ReplicationOffset = ReplicationOffset(u64::MAX);
@@ -47,12 +43,12 @@ pub struct Seen {
     pub reign: u64,
     /// What is on the whole in-sync set.
     pub commit: ReplicationOffset,
-    /// Where the log ends, if `async` writes wait for members at all.
-    pub end: Option<ReplicationOffset>,
     /// What is, while that had enough members.
     pub released: ReplicationOffset,
-    /// Whether the members do not keep up.
-    pub is_outrun: bool,
+    /// What was written to every link that has readers and room. [`UNKNOWN`] if there is no such link.
+    pub sent: ReplicationOffset,
+    /// Until when `async` writes need no acknowledgement.
+    pub async_until: Time,
     /// Until when reads are good.
     pub lease_until: Time,
     /// Whether the in-sync set has enough members for `insync` writes.
@@ -72,21 +68,13 @@ pub enum Verdict {
     Doubt,
 }
 
-impl Seen {
-    #[inline]
-    fn owes_much(&self) -> bool {
-        self.end.is_some_and(|end| end.0.saturating_sub(self.commit.0) > OWED_MAX)
-    }
-}
-
 impl Stake {
-    /// Whether the log is as far as the replies need.
+    /// Whether the in-sync set has all that the replies need.
     #[inline]
-    fn is_covered(&self, seen: &Seen) -> bool {
+    fn is_confirmed(&self, seen: &Seen) -> bool {
         match (self.insync, self.wrote) {
             (true, true) => self.offset <= seen.released,
-            (true, false) => self.offset <= seen.commit,
-            (false, true) => !(seen.is_outrun || seen.owes_much()) || self.offset <= seen.commit,
+            (true, false) | (false, true) => self.offset <= seen.commit,
             (false, false) => true,
         }
     }
@@ -97,11 +85,14 @@ impl Stake {
         if seen.reign != self.reign {
             return Verdict::Doubt;
         }
-        let covered = self.is_covered(seen);
-        if covered && (seen.lease_until == Time::NEVER || now() < seen.lease_until) {
-            return Verdict::Send;
+        let is_confirmed = self.is_confirmed(seen);
+        if is_confirmed || (!self.insync && self.offset <= seen.sent) {
+            let until = if is_confirmed { seen.lease_until } else { seen.async_until };
+            if until == Time::NEVER || now() < until {
+                return Verdict::Send;
+            }
         }
-        let hopeless = !covered && self.insync && self.wrote && !seen.is_enough;
+        let hopeless = !is_confirmed && self.insync && self.wrote && !seen.is_enough;
         if hopeless || seen.is_cut_off { Verdict::Doubt } else { Verdict::Wait }
     }
 }
@@ -131,9 +122,9 @@ mod tests {
     const SEEN: Seen = Seen {
         reign: 1,
         commit: ReplicationOffset(20),
-        end: Some(ReplicationOffset(21)),
         released: ReplicationOffset(10),
-        is_outrun: false,
+        sent: UNKNOWN,
+        async_until: Time(100),
         lease_until: Time(100),
         is_enough: true,
         is_cut_off: false,
@@ -162,25 +153,22 @@ mod tests {
     }
 
     #[test]
-    fn an_async_write_waits_only_for_members_that_do_not_keep_up() {
-        let outrun = Seen { is_outrun: true, is_enough: false, ..SEEN };
-        check(stake(false, true, UNKNOWN.0), outrun, 99, Verdict::Wait);
-        check(stake(false, true, 21), outrun, 99, Verdict::Wait);
-        check(stake(false, true, 20), outrun, 99, Verdict::Send);
-        check(stake(false, false, UNKNOWN.0), outrun, 99, Verdict::Send);
-        check(stake(false, true, UNKNOWN.0), SEEN, 99, Verdict::Send);
+    fn an_async_write_waits_when_a_failover_would_lose_writes_older_than_the_lease() {
+        let behind = Seen { async_until: Time(99), is_enough: false, ..SEEN };
+        check(stake(false, true, UNKNOWN.0), behind, 98, Verdict::Send);
+        check(stake(false, true, UNKNOWN.0), behind, 99, Verdict::Wait);
+        check(stake(false, true, 21), behind, 99, Verdict::Wait);
+        check(stake(false, true, 20), behind, 99, Verdict::Send);
+        check(stake(false, false, UNKNOWN.0), behind, 99, Verdict::Send);
     }
 
-    /// The oldest write that a failover lost was a second old: a value of 400 MB was on its way before it.
     #[test]
-    fn an_async_write_behind_a_very_large_one_waits_for_it() {
-        let end = |bytes| Some(ReplicationOffset(20 + bytes));
-        check(stake(false, true, UNKNOWN.0), Seen { end: end(OWED_MAX), ..SEEN }, 99, Verdict::Send);
-        let large = Seen { end: end(OWED_MAX + 1), ..SEEN };
-        check(stake(false, true, UNKNOWN.0), large, 99, Verdict::Wait);
-        check(stake(false, true, 20), large, 99, Verdict::Send);
-        check(stake(false, false, UNKNOWN.0), large, 99, Verdict::Send);
-        check(stake(false, true, UNKNOWN.0), Seen { end: None, ..large }, 99, Verdict::Send);
+    fn an_async_write_is_sent_to_replicas_with_readers_first() {
+        let read = Seen { sent: ReplicationOffset(30), ..SEEN };
+        check(stake(false, true, UNKNOWN.0), read, 99, Verdict::Wait);
+        check(stake(false, true, 31), read, 99, Verdict::Wait);
+        check(stake(false, true, 30), read, 99, Verdict::Send);
+        check(stake(false, false, UNKNOWN.0), read, 99, Verdict::Send);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! What a write's reply promises: the cluster's settings for it, which every node reads from the topology.
 //!
-//! A setting that the metadata group was never told is what the node was started with, and unless that is the default the node
-//! tells it ([`TopologyChange::share_policy`]): so a failover never changes what replies promise.
+//! A setting that the metadata group was never told is what the node was started with, and the node tells it what was configured
+//! ([`TopologyChange::share_policy`]): so a failover never changes what replies promise. A default is never stored, because it would
+//! overrule the configuration of a node that starts later.
 
 use crate::topology::{Topology, TopologyChange};
 
@@ -15,9 +16,9 @@ pub(crate) const MIN_INSYNC: &str = "cluster-min-insync";
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
     /// When the primary has it.
-    #[default]
     Async,
     /// When every member of the in-sync set has it. Reads see nothing that is not there yet.
+    #[default]
     Insync,
 }
 
@@ -28,6 +29,14 @@ impl Durability {
             Some(Self::Async)
         } else {
             word.eq_ignore_ascii_case(b"insync").then_some(Self::Insync)
+        }
+    }
+
+    /// Its name in options and replies.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Async => "async",
+            Self::Insync => "insync",
         }
     }
 }
@@ -61,10 +70,10 @@ impl Policy {
 }
 
 impl TopologyChange {
-    /// The changes that have all go by that policy, where it is not the default and the cluster has agreed on nothing.
-    pub fn share_policy(topology: &Topology, policy: Policy) -> Vec<Self> {
+    /// The changes that store a node's policy where the cluster has agreed on nothing.
+    pub fn share_policy(topology: &Topology, policy: Policy, is_durability_configured: bool) -> Vec<Self> {
         let own = [
-            (DURABILITY, (policy.durability == Durability::Insync).then(|| "insync".to_owned())),
+            (DURABILITY, is_durability_configured.then(|| policy.durability.name().to_owned())),
             (
                 MIN_INSYNC,
                 (policy.min_insync != Policy::default().min_insync).then(|| policy.min_insync.to_string()),
@@ -87,5 +96,17 @@ mod tests {
         let change = TopologyChange::Config { key: DURABILITY.to_owned(), value: Some("async".to_owned()) };
         let topology = after(&alone(), &change).expect("a setting");
         assert_eq!(own.agreed(&topology), Policy { durability: Durability::Async, min_insync: 2 });
+    }
+
+    #[test]
+    fn a_configured_level_is_stored_and_the_default_is_not() {
+        assert_eq!(TopologyChange::share_policy(&alone(), Policy::default(), false), []);
+        for durability in [Durability::Async, Durability::Insync] {
+            let value = Some(durability.name().to_owned());
+            assert_eq!(
+                TopologyChange::share_policy(&alone(), Policy { durability, min_insync: 1 }, true),
+                [TopologyChange::Config { key: DURABILITY.to_owned(), value }]
+            );
+        }
     }
 }

@@ -2,13 +2,13 @@
 //!
 //! A replica that is slower than the writers would fall out of the backlog, and resync for ever. So the writers get half of the
 //! bytes that a joining replica takes, and the other half copies slots or shortens its lag. The result is a *write limit*: an offset
-//! beyond which writes wait before they run.
+//! beyond which replies to writes are [paced](super::pacing).
 //!
 //! What a replica can cost the writers is bounded:
 //!
 //! - Bursts are free, up to a quarter of the backlog's unused capacity.
 //! - Progress buys time, at [`Timings::pace_bytes`]. The limit lapses for a replica that stops or trickles.
-//! - No write waits for longer than [`DELAY_MAX_MS`], and a very large one delays the next ones for no longer.
+//! - No reply waits for longer than [`DELAY_MAX_MS`], and a very large write delays the next ones for no longer.
 
 use super::timing::{Time, Timings};
 use crate::window::Window;
@@ -18,6 +18,9 @@ const WINDOW_MIN: u64 = 256 * 1024;
 
 /// The limit outlasts a replica's last progress by a lease, but no longer than this.
 pub(super) const STALL_MAX_MS: u64 = 1_000;
+
+/// A long lease allows for silence on a busy machine. A replica that answers and withholds acknowledgements gets no more than this.
+const WITHHELD_MAX_MS: u64 = 500;
 
 /// Clients would take a longer wait for an outage.
 pub const DELAY_MAX_MS: u64 = 2_000;
@@ -56,6 +59,10 @@ pub struct Flow {
     /// Without more progress, the replica counts as stuck from then on.
     stuck_at: Time,
     throttle: Option<Throttle>,
+    /// What the replica has acknowledged.
+    acked: u64,
+    /// Since when it has read records without acknowledging any, and when it last said so.
+    stalled: Option<(Time, Time)>,
 }
 
 impl Flow {
@@ -70,6 +77,8 @@ impl Flow {
             earned: 0,
             stuck_at: now,
             throttle: None,
+            acked: 0,
+            stalled: None,
         }
     }
 
@@ -92,6 +101,33 @@ impl Flow {
         let bought = self.stuck_at.max(now).after(progress / timings.pace_bytes);
         // Progress shows only after a round trip, in which fast writers could fill the backlog.
         self.stuck_at = if is_first { latest } else { bought.min(latest) };
+    }
+
+    /// Follows [`Self::note_received`]: the replica has acknowledged the log up to `acked`, and was sent it up to `sent`.
+    pub fn note_acked(&mut self, now: Time, acked: u64, sent: u64) {
+        let has_progressed = std::mem::replace(&mut self.acked, acked) < acked;
+        // On a slow link the records are still on their way, which is no stall.
+        let has_read_all = self.received == Some(self.sent);
+        self.stalled = match self.stalled {
+            _ if has_progressed || acked >= sent => None,
+            Some((since, _)) => Some((since, now)),
+            None => has_read_all.then_some((now, now)),
+        };
+    }
+
+    /// Whether the replica has been withholding acknowledgements for too long to stay in sync.
+    pub fn is_stalled(&self, timings: &Timings) -> bool {
+        self.stalled.is_some_and(|(since, last)| last.since(since) >= timings.shrink_ms.min(WITHHELD_MAX_MS))
+    }
+
+    /// How many bytes an in-sync replica may lack before writers are paced, if memory allows `max`.
+    pub fn window(&self, max: u64) -> u64 {
+        self.window.size(max)
+    }
+
+    /// The link's shortest recent round trip.
+    pub fn round_trip_ms(&self) -> u64 {
+        self.window.round_trip_ms()
     }
 
     /// The copy has left so many bytes of its share unused, as under a rate limit. Slower writers would not speed it up.

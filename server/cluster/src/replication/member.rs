@@ -416,6 +416,13 @@ impl Member {
         self.own.assert_follows(before);
     }
 
+    /// Tells a primary, just before a tick, what [`Flow::is_stalled`](super::flow::Flow::is_stalled) says of a replica.
+    pub fn set_stalled(&mut self, replica: Grant, is_stalled: bool) {
+        if let Part::Primary(part) = &mut self.part {
+            part.set_stalled(replica, is_stalled);
+        }
+    }
+
     /// Tells a replica, just before a tick, that the primary has neither answered nor refused that handshake.
     /// A new attempt would discard the connection, so one that is slower than the backoff would never complete.
     pub fn await_handshake(&mut self, now: Time, session: Session) {

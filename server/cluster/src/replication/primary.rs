@@ -8,8 +8,7 @@
 //! - R6: reads are good until the lease ends: the least time at which a required member's promise was sent for, and `L`.
 //!   Without any required member there is nobody else who could be elected, and so no end.
 //! - An `async` write is answered as long as every required member held, less than `L` ago, all that was there then. What a
-//!   failover loses is younger than that. Long before, when a member is heard and does not keep up, `async` writes are answered
-//!   as late as the others: clients slow down to what the replicas can take, and are not refused.
+//!   failover loses is younger than that. Otherwise it is answered as late as the others, and is not refused.
 //! - A member of the in-sync set that cannot go on from where it is starts anew, and holds nothing meanwhile: it is
 //!   taken out of the set first, and greets again. So is one that says that its life is about to end.
 //! - A resync discards the replica's data. So the last old copy stays until another replica is in sync, if one can be.
@@ -48,27 +47,12 @@ pub struct Standing {
     pub async_until: Time,
     /// What of the log is on the whole in-sync set. A read of a slot that was written to beyond waits for it.
     pub commit: ReplicationOffset,
-    /// Whether the required members do not keep up: then `async` writes are answered when they have them, too.
-    pub is_outrun: bool,
     /// Up to where `insync` writes are answered.
     pub released: ReplicationOffset,
     /// How many members are in sync. With fewer than `min_insync` an `insync` write is refused before it runs.
     pub in_sync: usize,
     /// Whether writes are to be held back because another member is about to take over.
     pub paused: bool,
-}
-
-impl Standing {
-    /// Whether `async` writes, too, are answered only when the whole in-sync set has them: a failover would lose older ones than it
-    /// may.
-    pub fn holds_back(&self, now: Time) -> bool {
-        self.is_outrun || now >= self.async_until
-    }
-
-    /// Until when `async` writes are taken. Who is heard and does not keep up is waited for, and nothing is answered that it lacks.
-    pub fn writable_until(&self) -> Time {
-        if self.is_outrun { self.lease_until } else { self.async_until }
-    }
 }
 
 /// A proposal that is not decided, or not seen decided.
@@ -142,7 +126,6 @@ impl Primary {
             lease_until,
             async_until: lease_until.min(covered_until),
             commit: own.commit,
-            is_outrun: self.peers.are_outrun(own.timings()),
             released: self.released,
             in_sync: own.shard.isr.len(),
             paused: self.handover.is_some(),
@@ -292,6 +275,12 @@ impl Primary {
         }
         self.tick_handover(own, now, out);
         self.advance(own, now, out);
+    }
+
+    pub(super) fn set_stalled(&mut self, member: Grant, is_stalled: bool) {
+        if let Some(peer) = self.peers.get_mut(member) {
+            peer.is_stalled = is_stalled;
+        }
     }
 
     pub(super) fn decided(

@@ -63,6 +63,8 @@ pub(super) struct Replica {
     heard: Time,
     /// This node's time of the last answer that the primary is known to have heard.
     heard_back: Time,
+    /// When it sent the greeting of this session.
+    greeted: Time,
     primary_clock: PrimaryClock,
     suspected: Option<Time>,
     /// Until when it promises nothing new: its primary is being replaced on an operator's word.
@@ -78,6 +80,7 @@ impl Replica {
             link,
             heard: now,
             heard_back: now,
+            greeted: now,
             primary_clock: PrimaryClock::default(),
             suspected: None,
             withholds_until: now,
@@ -127,6 +130,7 @@ impl Replica {
         let is_reported = own.shard.has_restarted(own.me.node);
         if own.fence <= own.shard.epoch && own.has_member(own.me.node) && !own.leaves && !is_reported {
             let hello = member::greeting(own);
+            self.greeted = now;
             out.push(Output::Send { to: own.shard.primary, message: Message::Hello(hello) });
         }
     }
@@ -235,9 +239,9 @@ impl Replica {
         // The primary removes a replica long before its queue is this long.
         let latest = append.sent.after(timings.slow_ms.saturating_mul(2));
         let queued_ms = self.primary_clock.at_receipt(append.sent, now, latest).since(append.sent);
-        if let Some(heard) = append.heard {
-            self.heard_back = self.heard_back.max(heard.after(queued_ms).min(now));
-        }
+        // A session's first append echoes no answer of it, and may be the last header before a long value on a slow link.
+        let heard = append.heard.unwrap_or_default().max(self.greeted);
+        self.heard_back = self.heard_back.max(heard.after(queued_ms).min(now));
         let pledge = match append.resigned {
             true => {
                 own.promise.release(now, append.epoch, append.sent);

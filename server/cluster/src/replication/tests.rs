@@ -270,16 +270,16 @@ fn nothing_is_committed_without_every_member() {
 }
 
 #[test]
-fn who_is_heard_and_does_not_keep_up_is_outrun() {
+fn a_stalled_member_leaves_although_it_answers() {
     let mut group = Group::in_sync();
-    group.cut.insert(1);
-    group.step(1, Input::Log { end: ReplicationOffset(20), backlog_start: ReplicationOffset(0) });
-    group.pass(150);
-    assert!(!group.standing(1).is_outrun, "silence is something else");
-    hear(&mut group, 2, 10);
-    assert!(group.standing(1).is_outrun);
-    hear(&mut group, 2, 20);
-    assert!(!group.standing(1).is_outrun);
+    group.pass(100);
+    group.members.get_mut(&1).expect("the primary").set_stalled(grant(2), true);
+    group.pass(10);
+    assert!(
+        matches!(group.proposed.as_slice(), [(1, _, Change::Shrink { out, .. })] if *out == grant(2)),
+        "{:?}",
+        group.proposed
+    );
 }
 
 /// The primary 1 is told by a member how much it holds, in whichever conversation they are.
@@ -315,8 +315,8 @@ fn a_large_value_is_waited_for_while_the_member_is_heard() {
             hear(&mut group, 3, 10 + LENGTH);
         }
         let standing = group.standing(1);
-        let is_writable = standing.writable_until() > Time(group.now);
-        (std::mem::take(&mut group.proposed), is_writable, standing.is_outrun)
+        let now = Time(group.now);
+        (std::mem::take(&mut group.proposed), standing.lease_until > now, standing.async_until <= now)
     };
     assert_eq!(hear_for(5_000), (vec![], true, true), "writes are taken, and answered when it has them");
     let (proposed, ..) = hear_for(200);

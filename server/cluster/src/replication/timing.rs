@@ -66,7 +66,7 @@ pub struct Timings {
     pub gather_ms: u64,
     /// After how long a planned switch that got nowhere is given up, and a round of fencing that nobody answered.
     pub give_up_ms: u64,
-    /// How old what a required member lacks may be, by its last word, before `async` writes wait for it.
+    /// How old what a required member lacks may be, by its last word, before it counts as falling behind.
     pub outrun_ms: u64,
     /// How far behind a member may be, in bytes of effects, when the log has no longer what it lacks.
     pub lag_bytes_max: u64,

@@ -46,6 +46,11 @@ impl Default for Profile {
 pub struct Priorities(BTreeMap<NodeId, u32>);
 
 impl Priorities {
+    /// Whether the node may be promoted without an operator.
+    pub fn allows(&self, node: NodeId) -> bool {
+        self.rank(node).is_some()
+    }
+
     /// A key that is greatest for the preferred member, and `None` for one that only an operator may promote.
     pub(crate) fn rank(&self, node: NodeId) -> Option<Reverse<u32>> {
         let priority = self.0.get(&node).copied().unwrap_or(Profile::DEFAULT_PRIORITY);

@@ -35,14 +35,16 @@ settings! {
         /// longer pauses, but lengthens outages and the `async` loss in a partition.
         pub failover_timeout: u64 = works("cluster-failover-timeout", LEASE, "500").together();
         /// Keep accepting `async` writes after the primary's lease expires. They are lost if a replica has taken over.
+        /// `yes` makes `async` the default of `cluster-durability`.
         pub writes_when_cut_off: bool = works("cluster-writes-when-cut-off", Kind::Bool, "no");
         /// Acknowledge a write once the primary has it (`async`) or all in-sync replicas do (`insync`). `CLIENT
         /// DURABILITY` overrides this per connection.
-        pub durability: Durability = works("cluster-durability", Kind::Word(&["async", "insync"]), "async").together()
+        pub durability: Durability = works("cluster-durability", Kind::Word(&["async", "insync"]), "insync").together()
             => |word| Durability::parse(word.as_bytes()).unwrap_or_default();
         /// Minimum number of in-sync copies, including the primary, for `insync` writes.
         pub min_insync: usize = works("cluster-min-insync", Kind::Integer(1, 64), "1").together();
-        /// Restart a shard empty when it has lost its last copy, instead of waiting for `CLUSTER FORCE-EMPTY`.
+        /// When a shard has lost its in-sync copies, continue from a replica's recent copy, or else empty, instead of
+        /// waiting for an operator.
         pub restart_empty: bool = works("cluster-restart-empty", Kind::Bool, "no").together().for_cache("yes");
         /// Maximum bytes per second for outgoing slot migrations. 0: no limit.
         pub migration_max_rate: Option<NonZeroU64> = works("cluster-migration-max-rate", Kind::Memory(0), "0");
@@ -88,6 +90,8 @@ settings! {
     derived {
         /// `repl-backlog-size` is not set, so it adapts to a memory limit.
         pub has_default_backlog: bool;
+        /// Whether `cluster-durability` is configured, or follows from another option.
+        pub is_durability_configured: bool;
     }
 }
 

@@ -52,20 +52,44 @@ bitflags! {
     }
 }
 
+impl Classes {
+    /// The events whose names do not follow from their effects.
+    pub const NAMED_BY_COMMAND: Self = Self::GENERIC
+        .union(Self::STRING)
+        .union(Self::LIST)
+        .union(Self::SET)
+        .union(Self::HASH)
+        .union(Self::SORTED_SET)
+        .union(Self::EVICTED)
+        .union(Self::STREAM)
+        .union(Self::MODULE);
+}
+
 /// The channels that name fields.
 pub(crate) const FIELD_CHANNELS: Classes = Classes::SUBKEYSPACE
     .union(Classes::SUBKEYEVENT)
     .union(Classes::SUBKEYSPACE_ITEM)
     .union(Classes::SUBKEYSPACE_EVENT);
 
+/// A notice as a primary logs it for its replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Event<'a> {
+    /// Its class.
+    pub class: Classes,
+    /// Such as `incrby`.
+    pub name: &'a str,
+    /// The key.
+    pub key: &'a [u8],
+}
+
 /// Receives notices.
 pub trait NoticeSink: Sync {
     /// Takes one notice, of a class that is wanted. Called under the slot's lock: it must be short and must not call
     /// the engine.
-    fn notify(&self, db: usize, class: Classes, event: &'static str, key: &[u8]);
+    fn notify(&self, db: usize, class: Classes, event: &str, key: &[u8]);
 
     /// Takes the fields that a hash event has changed, right after the event and under the same lock.
-    fn notify_fields(&self, _db: usize, _event: &'static str, _key: &[u8], _fields: &[Box<[u8]>]) {}
+    fn notify_fields(&self, _db: usize, _event: &str, _key: &[u8], _fields: &[Box<[u8]>]) {}
 }
 
 /// The sink of those whom nobody asks for notices.
@@ -73,7 +97,7 @@ pub trait NoticeSink: Sync {
 pub struct NoNotices;
 
 impl NoticeSink for NoNotices {
-    fn notify(&self, _: usize, _: Classes, _: &'static str, _: &[u8]) {}
+    fn notify(&self, _: usize, _: Classes, _: &str, _: &[u8]) {}
 }
 
 #[cfg(test)]

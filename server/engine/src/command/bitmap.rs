@@ -79,7 +79,7 @@ pub(super) fn setbit(
         admit(cx, byte + 1)?;
         let mut bytes = vec![0; byte + 1];
         bytes[byte] = if on { mask } else { 0 };
-        slots.put_string(cx, key, bytes);
+        slots.put_sparse_string(cx, key, bytes, []);
         false
     };
     slots.notify(cx, Classes::STRING, "setbit", key);

@@ -82,12 +82,13 @@ pub(super) fn rename(
     Ok(())
 }
 
-/// Gives a key that is there another name.
-/// A value that leaves its slot is logged whole.
+/// A value that leaves its slot may have to be logged whole.
 fn announce_move(cx: &Context<'_>, bytes: usize, leaves_slot: impl Fn() -> bool) -> Handled {
-    announce(cx, 2 * bytes, || if cx.sink.reads_values() && leaves_slot() { 2 * bytes } else { 0 })
+    let is_logged_whole = || cx.sink.reads_values() && !cx.sink.takes_moves() && leaves_slot();
+    announce(cx, 2 * bytes, || if is_logged_whole() { 2 * bytes } else { 0 })
 }
 
+/// Gives a key that is there another name.
 fn rename_key(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, from: &[u8], to: &[u8]) {
     slots.move_key(cx, from, slots.db(), to);
     slots.notify(cx, Classes::GENERIC, "rename_from", from);

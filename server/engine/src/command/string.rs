@@ -245,7 +245,7 @@ pub(super) fn setrange(
         admit(cx, len)?;
         let mut padded = vec![0; len];
         padded[offset..].copy_from_slice(value);
-        slots.put_string(cx, key, padded);
+        slots.put_sparse_string(cx, key, padded, Some(offset..len));
         slots.notify(cx, Classes::STRING, "setrange", key);
         reply.count(len);
         return Ok(());

@@ -12,6 +12,7 @@ mod string;
 pub(crate) use string::StringMut;
 
 use std::cell::RefCell;
+use std::ops::Range;
 
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
@@ -25,7 +26,7 @@ use crate::store::account::Event;
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::entry::{Decoded, Entry, Origin, ValueRef};
+use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::meter::Meter;
 use crate::store::shared::Shared;
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
@@ -83,6 +84,10 @@ enum Replacing<'k> {
     Value,
     /// A new key with the value that this one of the same slot had, which is all that is told.
     Renamed(&'k [u8]),
+    /// A new key whose arrival was told at the place that it came from.
+    Moved,
+    /// A new string that has only zeros outside these ranges, which are all that is told. The first ends where the string does.
+    Sparse(&'k [Range<usize>]),
 }
 
 /// Whether a lookup counts as a hit or a miss.
@@ -92,7 +97,7 @@ enum Lookup {
     Uncounted,
 }
 
-/// A value of more bytes is not told again when it is renamed within its slot.
+/// A value of more bytes is not told again when it is renamed, and not with its zeros when it is new.
 const RETOLD_MAX: usize = 1024;
 
 /// `action` is [`Action::Hit`] or [`Action::Peek`].
@@ -621,16 +626,6 @@ impl<'a> LockedSlots<'a> {
         place.emit(cx, Effect::Set { key, value, deadline });
     }
 
-    /// Stores a string that a command has made, whatever was there before, and without a deadline.
-    pub(crate) fn put_string(&mut self, cx: &mut Context<'_>, key: &[u8], value: Vec<u8>) {
-        if self.put_padded_string(cx, key, &value) {
-            return;
-        }
-        let mut entry = Entry::owned_string(key, value, None);
-        entry.set_origin(Origin::Edited);
-        self.put(cx, self.db, key, entry, Replacing::Value);
-    }
-
     /// Removes a key; whether it was there.
     pub(crate) fn delete(&mut self, cx: &mut Context<'_>, key: &[u8]) -> bool {
         self.remove(cx, key, Action::Delete)
@@ -683,8 +678,13 @@ impl<'a> LockedSlots<'a> {
                 // A dictionary stays within its database.
                 entry.decompress();
             }
-            if entry.plain_bytes() > RETOLD_MAX && place == (Place { db, slot: Slot::of_key(to) }) {
+            let is_large = entry.plain_bytes() > RETOLD_MAX;
+            if is_large && place == (Place { db, slot: Slot::of_key(to) }) {
                 return self.put(cx, db, to, entry.renamed(to), Replacing::Renamed(from));
+            }
+            if is_large && cx.sink.takes_moves() {
+                place.emit(cx, Effect::Move { key: from, db, to });
+                return self.put(cx, db, to, entry.renamed(to), Replacing::Moved);
             }
             place.emit(cx, Effect::Delete { key: from });
             self.put(cx, db, to, entry.renamed(to), Replacing::Key);
@@ -751,10 +751,24 @@ impl<'a> LockedSlots<'a> {
                 }
                 ValueRef::Module(value) => module::emit_whole(cx, place, key, value, deadline),
             },
-            Replacing::Renamed(from) => {
-                place.emit(cx, Effect::Rename { key: from, to: key });
+            Replacing::Renamed(_) | Replacing::Moved => {
+                if let Replacing::Renamed(from) = replacing {
+                    place.emit(cx, Effect::Rename { key: from, to: key });
+                }
                 if cx.touched.is_noting() {
                     cx.touched.note(place, key, true);
+                }
+            }
+            Replacing::Sparse(ranges) => {
+                emit(Effect::Set { key, value: b"", deadline });
+                if let ValueRef::String(value) = entry.value() {
+                    let value = value.bytes();
+                    for range in ranges {
+                        place.emit(
+                            cx,
+                            Effect::SetRange { key, offset: range.start, bytes: &value[range.clone()] },
+                        );
+                    }
                 }
             }
         }

@@ -12,6 +12,8 @@
 //! object   the rest of the record, as the value of an RDB payload, nothing compressed
 //! ```
 //!
+//! Version 2 has the fields of version 1, and says that the effect's keyspace events follow as records of their own.
+//!
 //! Kinds are only ever added; whoever changes the fields of one raises the version. A record is written without an
 //! allocation of its own, under the lock of its slot (`append`), and read where it lies ([`Record::read`]): the
 //! reader borrows, believes no length beyond the bytes at hand, and says what is wrong with bytes that are no record.
@@ -28,7 +30,7 @@ mod stream;
 use nuthatch_proto::slot::Slot;
 
 pub(crate) use append::append_used;
-pub use append::{TooLong, append, append_indexes, append_library};
+pub use append::{TooLong, append, append_event, append_indexes, append_library, mark_announced};
 pub use group::Group;
 pub(crate) use read::Class;
 pub use read::{Change, Malformed, Record};
@@ -36,6 +38,9 @@ pub use shift::shift_times;
 
 /// The version of the format.
 pub const VERSION: u8 = 1;
+
+/// The version of an effect whose events are logged.
+const ANNOUNCED: u8 = 2;
 
 /// The longest record, without its length. A reader waits for the rest of no longer one.
 pub const RECORD_MAX: u64 = 1 << 32;
@@ -87,7 +92,15 @@ mod kind {
     pub(super) const MODULE: u8 = 29;
     /// A key's eviction history (optional idle seconds, optional counter), then any effect from its head on.
     pub(super) const HISTORY: u8 = 30;
-    // Only 31 is free. A new kind must begin with a subkind byte, so that later ones can share it.
+    /// A subkind byte, then its fields. All later kinds share this one.
+    pub(super) const EXTENDED: u8 = 31;
+}
+
+/// Those of [`kind::EXTENDED`]. They need cluster version 9.
+mod subkind {
+    pub(super) const MOVE: u8 = 0;
+    /// No effect: the key, class and name of a keyspace event.
+    pub(super) const EVENT: u8 = 1;
 }
 
 #[cfg(test)]

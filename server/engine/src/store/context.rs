@@ -10,7 +10,7 @@ use nuthatch_proto::memory::Memory;
 use nuthatch_proto::resp::ReplyWriter;
 use nuthatch_proto::slot::Slot;
 
-use crate::base::notice::{Classes, FIELD_CHANNELS, NoNotices, NoticeSink};
+use crate::base::notice::{Classes, Event, FIELD_CHANNELS, NoNotices, NoticeSink};
 use crate::base::rng::Rng;
 use crate::base::time_shift::TimeShift;
 use crate::store::effect::EffectSink;
@@ -34,6 +34,8 @@ pub struct Context<'a> {
     pub notices: &'a dyn NoticeSink,
     /// The classes of notices that are wanted.
     pub classes: Classes,
+    /// Those of them that go to `notices`, and those that go to the sink. Absent while none go to the sink.
+    pub(crate) split: Option<(Classes, Classes)>,
     /// Whether keys keep the look of not being used (CLIENT NO-TOUCH).
     pub no_touch: bool,
     /// Whether a key whose time has come is only passed over, and stays. Only for commands that write nothing.
@@ -75,6 +77,7 @@ impl<'a> Context<'a> {
             rng,
             notices: &NoNotices,
             classes: Classes::empty(),
+            split: None,
             no_touch: false,
             keep_expired: false,
             for_script: false,
@@ -127,13 +130,32 @@ impl<'a> Context<'a> {
 
     /// Tells of an event on a key, if its class is wanted.
     #[inline]
-    pub(crate) fn notify(&self, db: usize, class: Classes, event: &'static str, key: &[u8]) {
+    pub(crate) fn notify(&self, db: usize, class: Classes, event: &str, key: &[u8]) {
         if self.wants(class) {
-            self.notices.notify(db, class, event, key);
-            if class == Classes::HASH {
-                self.notify_fields(db, event, key);
-            }
+            self.tell(db, Event { class, name: event, key });
         }
+    }
+
+    fn tell(&self, db: usize, event: Event<'_>) {
+        let (heard, logged) = self.split.unwrap_or((self.classes, Classes::empty()));
+        if logged.intersects(event.class) {
+            self.sink.log_event(db, &event);
+        }
+        if heard.intersects(event.class) {
+            self.notices.notify(db, event.class, event.name, event.key);
+        }
+        if event.class == Classes::HASH && heard.intersects(Classes::HASH) {
+            self.notify_fields(db, event.name, event.key);
+        } else if event.class == Classes::HASH {
+            self.changed_fields.take();
+        }
+    }
+
+    /// Has the events of those classes also go to [`EffectSink::log_event`]. Call it after [`Self::with_notices`].
+    #[cold]
+    pub fn log_events(&mut self, logged: Classes) {
+        self.split = Some((self.classes, logged));
+        self.classes |= logged;
     }
 
     /// Adds a field to the next hash event, which the caller must then announce.
@@ -145,7 +167,7 @@ impl<'a> Context<'a> {
     }
 
     /// Announces the fields that were noted, if any.
-    pub(crate) fn notify_fields(&self, db: usize, event: &'static str, key: &[u8]) {
+    pub(crate) fn notify_fields(&self, db: usize, event: &str, key: &[u8]) {
         let fields = self.changed_fields.take().unwrap_or_default();
         if !fields.is_empty() {
             self.notices.notify_fields(db, event, key, &fields);

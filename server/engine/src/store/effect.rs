@@ -8,6 +8,7 @@ use nuthatch_proto::resp::Args;
 use nuthatch_proto::slot::Slot;
 
 use crate::base::End;
+use crate::base::notice::Event;
 use crate::value::stream::StreamChange;
 use crate::value::{Extreme, Object};
 pub use indexes::Indexes;
@@ -76,6 +77,16 @@ pub enum Effect<'a> {
     Rename {
         /// The key.
         key: &'a [u8],
+        /// The other one.
+        to: &'a [u8],
+    },
+    /// A key of another slot or database holds what the key held, with its deadline, and the key is gone. Only for a sink that
+    /// [takes moves](EffectSink::takes_moves).
+    Move {
+        /// The key.
+        key: &'a [u8],
+        /// The other one's database.
+        db: usize,
         /// The other one.
         to: &'a [u8],
     },
@@ -249,6 +260,7 @@ impl<'a> Effect<'a> {
             | Self::Delete { key }
             | Self::Expire { key }
             | Self::Rename { key, .. }
+            | Self::Move { key, .. }
             | Self::Deadline { key, .. }
             | Self::HashSet { key, .. }
             | Self::HashDeadline { key, .. }
@@ -271,7 +283,7 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// The keys whose values it changes; none if it is about a whole slot.
+    /// The keys of its own slot whose values it changes; none if it is about the whole slot.
     pub(crate) fn changed_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let renamed = if let Self::Rename { to, .. } = *self { Some(to) } else { None };
         self.key().into_iter().chain(renamed)
@@ -318,6 +330,7 @@ impl<'a> Effect<'a> {
             | Self::Delete { .. }
             | Self::Expire { .. }
             | Self::Rename { .. }
+            | Self::Move { .. }
             | Self::Deadline { .. }
             | Self::HashDeadline { .. }
             | Self::HashDelete { .. }
@@ -354,6 +367,15 @@ pub trait EffectSink: Sync {
     fn reads_values(&self) -> bool {
         self.listens()
     }
+
+    /// Whether an [`Effect::Move`] is understood. A consumer that copies slot by slot needs the value instead. Called under the locks
+    /// of both slots.
+    fn takes_moves(&self) -> bool {
+        false
+    }
+
+    /// Takes a keyspace event for replicas, if the context [logs](crate::Context::log_events) its class. It follows its effects.
+    fn log_event(&self, _db: usize, _event: &Event<'_>) {}
 
     /// Effects from now on belong together, until [`Self::part`]: a copy is to have all of them or none. Both are called under
     /// the locks of the slots that they are of, and may be called while the same is so already.

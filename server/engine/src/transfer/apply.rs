@@ -134,10 +134,8 @@ impl Engine {
                 Some(place) => {
                     let mut target = Target::lock(self, cx, place);
                     let applied = match first.change.key().zip(loose) {
-                        Some((key, loose)) => {
-                            target.with_events(&first.change, |target| target.adopt(key, loose))
-                        }
-                        None => target.apply(&first.change),
+                        Some((key, loose)) => target.with_events(&first, |target| target.adopt(key, loose)),
+                        None => target.apply(&first),
                     };
                     target.finish(&first, applied, &mut coming)?;
                     self.apply_run(target, place, &mut coming)?;
@@ -149,7 +147,7 @@ impl Engine {
     }
 
     /// The same for a thread with other duties: it ends before the first slot that others keep for longer than that, and
-    /// before a swap of slots.
+    /// before a record about two slots.
     pub fn apply_within(
         &self,
         cx: &mut Context<'_>,
@@ -161,7 +159,7 @@ impl Engine {
             let Some(place) = self.only_place(&first) else { break };
             let Some(slot) = self.slot(place).lock(patience, Respect::ALL_AFTER_SPIN) else { break };
             let mut target = Target::of(self, cx, place, slot);
-            let applied = target.apply(&first.change);
+            let applied = target.apply(&first);
             target.finish(&first, applied, &mut coming)?;
             self.apply_run(target, place, &mut coming)?;
         }
@@ -200,7 +198,7 @@ impl Engine {
             if coming.is_long() && target.is_shut() {
                 break;
             }
-            let applied = target.apply(&record.change);
+            let applied = target.apply(&record);
             target.finish(&record, applied, coming)?;
         }
         target.serve_readers();
@@ -209,21 +207,25 @@ impl Engine {
 
     /// The place that the record changes, if it is one that exists and the only one.
     fn only_place(&self, record: &Record<'_>) -> Option<Place> {
-        let swaps = matches!(record.change, Change::Effect(Effect::SwapSlot { .. }));
-        (!swaps && record.db < self.databases()).then_some(Place { db: record.db, slot: record.slot })
+        let has_other =
+            matches!(record.change, Change::Effect(Effect::SwapSlot { .. } | Effect::Move { .. }));
+        (!has_other && record.db < self.databases()).then_some(Place { db: record.db, slot: record.slot })
     }
 
     /// Applies one record.
     pub(crate) fn apply_record(&self, cx: &mut Context<'_>, record: &Record<'_>) -> Result<(), Divergence> {
-        let Record { db, slot, ref change } = *record;
+        let Record { db, slot, ref change, .. } = *record;
         if db >= self.databases() {
             return Err(Divergence::NoDatabase(db));
+        }
+        if let Change::Effect(Effect::Move { .. }) = change {
+            return self.apply_lone_move(cx, record);
         }
         let mut target = Target::lock(self, cx, Place { db, slot });
         if let Change::Effect(Effect::SwapSlot { with }) = *change {
             return target.swap(with);
         }
-        target.apply(change)
+        target.apply(record)
     }
 }
 
@@ -244,8 +246,9 @@ impl Target<'_, '_, '_> {
         coming.note(applied)
     }
 
-    fn apply(&mut self, change: &Change<'_>) -> Applied {
-        self.with_events(change, |target| match *change {
+    fn apply(&mut self, record: &Record<'_>) -> Applied {
+        self.with_events(record, |target| match record.change {
+            Change::Event(_) => Ok(()),
             Change::Effect(effect) => target.take(effect),
             Change::Object { key, bytes, deadline } => {
                 let object = rdb::read_object(bytes, &target.limits());
@@ -306,8 +309,8 @@ impl Target<'_, '_, '_> {
             }
             Effect::SetModule { key, bytes } => self.set_module(key, bytes),
             Effect::ChangeModule { key, kind, bytes } => self.change_module(key, kind, bytes),
-            // It needs the locks of two slots, and is seen to before.
-            Effect::SwapSlot { with } => Err(Divergence::NoDatabase(with)),
+            // They need the locks of two slots, and are seen to before.
+            Effect::SwapSlot { with } | Effect::Move { db: with, .. } => Err(Divergence::NoDatabase(with)),
             Effect::FlushSlot => self.flush(),
         }
     }

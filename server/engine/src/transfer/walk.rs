@@ -13,6 +13,8 @@
 //! What is written ahead of the walk is not passed on, and makes its way longer. That is counted ([`Walk::owed`]): whoever sends as much
 //! again, beyond his pace, comes to the end however fast a value grows.
 //!
+//! No key may [move](Effect::Move) between slots once a walk has begun one of them.
+//!
 //! Not here: gates, offsets, and how fast one may go, which are the node's affair.
 //!
 //! Neighbours: `walk/take` reads the slots, `audit` compares them afterwards, `staging` is about the slots at the target.
@@ -238,7 +240,7 @@ impl Walk {
         let (db, slot) = (record.db, record.slot);
         let swapped = match record.change {
             Change::Effect(Effect::SwapSlot { with }) => Some(with),
-            Change::Effect(_) | Change::Object { .. } => None,
+            Change::Effect(_) | Change::Object { .. } | Change::Event(_) => None,
         };
         let extent = self.extent(db);
         match (extent, swapped) {

@@ -175,6 +175,30 @@ impl Pubsub {
         self.publish_to(Reach::Direct, channel, message);
     }
 
+    /// Disconnects the subscribers of this node's own port that would get a message on that channel.
+    pub(crate) fn disconnect_direct(&self, kind: Kind, channel: &[u8]) {
+        let disconnect = |subscribers: &Subscribers| {
+            for client in subscribers.values() {
+                if client.forwarded.is_none() && !client.is_proxied() && !client.is_killed() {
+                    tracing::warn!(client = %client.addr, "Disconnecting a subscriber: this replica lacks the writes before its message");
+                    client.kill();
+                }
+            }
+        };
+        if let Some(subscribers) = self.table(kind).get(channel) {
+            disconnect(&subscribers);
+        }
+        if kind != Kind::ShardChannel {
+            for entry in self
+                .table(Kind::Pattern)
+                .iter()
+                .filter(|entry| matches(entry.key(), channel, Case::Sensitive))
+            {
+                disconnect(&entry);
+            }
+        }
+    }
+
     /// Counts the receivers of a message that its entry node will broadcast. With an epoch, sends it to forwarded clients now.
     pub(crate) fn publish_forwarded(
         &self,

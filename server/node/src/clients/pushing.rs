@@ -1,7 +1,8 @@
 //! How other threads add to a client's [queue](super::pushes), and its own task takes from it.
 
-use std::sync::Arc;
+use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use nuthatch_budget::SHORT_REPLY;
 use nuthatch_proto::resp::{Attachments, Protocol};
@@ -12,6 +13,8 @@ use super::pushes::{Chain, Len, Take};
 use super::{Client, KILLED, Limit, PUSHED};
 use crate::sys::headroom::{self, OnShortage};
 use crate::sys::memory::{BUDGET, Exempt};
+use crate::telemetry::totals::{SHARED_OUTPUT, Total};
+use crate::transport::stream::shared::SharedStream;
 
 /// Keeps a large message from evicting keys while it moves between buffers.
 fn exempt_copies(bytes: usize) -> Option<Exempt> {
@@ -135,14 +138,46 @@ impl Client {
         self.take(replies, Take::All);
     }
 
-    fn take(&self, replies: &mut Vec<u8>, take: Take<'_>) {
+    /// From now on any thread may [send](Self::send_pushes) its pushes there.
+    pub(crate) fn set_sender(&self, sender: &Arc<SharedStream>) {
+        self.sender.get_or_init(|| Arc::downgrade(sender));
+    }
+
+    /// Writes a Redis replica's pushes to its socket, as far as that has room.
+    pub(crate) fn send_pushes(&self) {
+        let Some(sender) = self.sender.get().and_then(Weak::upgrade) else { return };
+        let sent = sender.send(|piece| {
+            if self.is_pushed() && !self.is_killed() {
+                self.dequeue(piece, Take::Piece(None));
+                let len = piece.len() as u64;
+                self.traffic.bytes_out.add(len);
+                Total::ReplicationBytesOut.add(len);
+                SHARED_OUTPUT.fetch_add(len, Ordering::Relaxed);
+            }
+        });
+        match sent {
+            Ok(()) => {}
+            // Its task waits for room.
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.enqueue(|_| {}),
+            Err(_) => self.kill(),
+        }
+    }
+
+    fn dequeue(&self, out: &mut Vec<u8>, take: Take<'_>) {
         let _moving = exempt_copies(self.account.lock().get(Buffer::Pushes));
-        self.pushes.take(replies, take, |left| {
+        self.pushes.take(out, take, |left| {
             self.charge_pushes(left);
             if left.own == 0 {
                 self.signals.fetch_and(!PUSHED, Ordering::Relaxed);
             }
         });
+    }
+
+    fn take(&self, replies: &mut Vec<u8>, take: Take<'_>) {
+        if self.sender.get().is_some() {
+            return self.send_pushes();
+        }
+        self.dequeue(replies, take);
         // After `PUSHED` is cleared, so that a notice that comes in between is not missed.
         self.take_notices(replies);
         if replies.len() > headroom::LARGE {

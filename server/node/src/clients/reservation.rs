@@ -169,7 +169,8 @@ impl Client {
         drop(account);
         let waits_for_memory =
             self.reserved.request.lock().as_ref().is_some_and(|request| request.is_waiting);
-        let waits_for_node = !has_output && (has_pushes || self.waits.load(Ordering::Acquire));
+        let waits_for_node = self.is_held.load(Ordering::Acquire)
+            || (!has_output && (has_pushes || self.waits.load(Ordering::Acquire)));
         let timeout = STALL_TIMEOUT * if self.forwarded.is_some() { FORWARDED_STALL_FACTOR } else { 1 };
         !waits_for_memory
             && !waits_for_node

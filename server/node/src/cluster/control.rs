@@ -46,11 +46,12 @@ use super::metadata::propose::Proposer;
 use super::metadata::raft::EVENTS_MAX;
 use super::metadata::raft_log::{NodeIdentity, RaftLog, RaftLogError, Stored};
 use super::metadata::{
-    Event, MemberOptions, Members, Rules, Shared, View, Views, broadcast, duplicates, floor, follow, gates,
-    health, identity, import_marks, layout, majority, placement, presence, proxy_only, reattach, register,
-    rollback, seeds, upgrade,
+    Event, MemberOptions, Members, Rules, Shared, View, Views, broadcast, cache_recovery, duplicates, floor,
+    follow, gates, health, identity, import_marks, layout, majority, placement, presence, proxy_only,
+    reattach, register, rollback, seeds, upgrade,
 };
 use super::replication;
+use super::replication::exchange::Exchange;
 use super::shard::Replication;
 use crate::clients::pubsub::Pubsub;
 use crate::clients::users::Users;
@@ -204,11 +205,14 @@ pub(crate) fn start(options: ControlOptions) -> Result<Control, ControlError> {
     let thread = std::thread::Builder::new().name("nuthatch-metadata".to_owned());
     let own_runtime = Builder::new_current_thread().enable_all().build()?;
     let thread = thread.spawn(move || driver.run(&own_runtime, events))?;
-    let held = replication::driver::Held { engine: options.engine, effects: options.effects, gates };
+    let exchange = Arc::new(Exchange::new(Arc::clone(&shared.replication)));
+    let handle = MetadataHandle { exchange: Some(Arc::clone(&exchange)), ..MetadataHandle::new(&shared) };
+    let held =
+        replication::driver::Held { engine: options.engine, effects: options.effects, gates, exchange };
     let port = ClusterPort { sockets: options.sockets, tls: options.tls }.open(&shared)?;
     let serve_port = port.serve(Arc::clone(&shared));
     let copies = replication::driver::start(Arc::clone(&shared), held, serve_port, replication_events)?;
-    Ok(Control { handle: MetadataHandle::new(&shared), thread, copies, runtime, stored })
+    Ok(Control { handle, thread, copies, runtime, stored })
 }
 
 /// This node and its cluster, if its file is below the oldest version. The file stays as it is, for the release that wrote it.
@@ -295,6 +299,7 @@ fn converse(shared: &Arc<Shared>, seeds: Vec<PeerAddress>, pending_join: Option<
     runtime.spawn(health::declare(Arc::clone(shared)).boxed());
     runtime.spawn(broadcast::carry(Arc::clone(shared)).boxed());
     runtime.spawn(broadcast::ordering::release(Arc::clone(shared)).boxed());
+    runtime.spawn(cache_recovery::run(Arc::clone(shared)).boxed());
     runtime.spawn(reattach::run(Arc::clone(shared)).boxed());
     runtime.spawn(progress::watch(Arc::clone(shared)).boxed());
     runtime.spawn(planner::plan(Arc::clone(shared)).boxed());
@@ -455,6 +460,7 @@ mod tests {
                     writes_when_cut_off: false,
                     restart_empty: false,
                     policy: Policy::default(),
+                    is_durability_configured: false,
                 },
                 pubsub: Arc::clone(&self.pubsub),
                 users: Arc::default(),

@@ -5,6 +5,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod broadcast;
+pub(crate) mod cache_recovery;
 mod discovery;
 pub(crate) mod driver;
 pub(crate) mod duplicates;

@@ -1,10 +1,11 @@
 //! The replication status of this node, readable from any thread, and the event queue of the replication thread.
 //!
-//! `cluster/replication` writes it. The data path reads it to decide whether a reply may be sent ([`reign`], [`waiting`]).
+//! `cluster/replication` writes it. The data path reads it to decide whether a reply may be sent ([`reign`], [`waiting`], [`pacing`]).
 
 mod alignment;
 pub(crate) mod floors;
 mod freshness;
+pub(crate) mod pacing;
 pub(crate) mod reign;
 pub(crate) mod waiting;
 
@@ -265,6 +266,12 @@ impl Replication {
     /// Whether a replica may answer reads now.
     pub(crate) fn is_readable(&self) -> bool {
         clock::lease() < self.readable_until.load(Ordering::Relaxed)
+    }
+
+    /// Whether it has a whole copy, and could within so many milliseconds.
+    pub(crate) fn was_readable_within(&self, ms: u64) -> bool {
+        let until = self.readable_until.load(Ordering::Relaxed);
+        until > 0 && clock::lease() < until.saturating_add(ms)
     }
 
     /// Whether a replica takes appends, or did within so many milliseconds.

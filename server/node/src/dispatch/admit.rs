@@ -11,9 +11,7 @@ mod standby;
 use std::sync::atomic::Ordering;
 
 use nuthatch_config::Settings;
-use nuthatch_proto::command_table::{
-    CommandSpec, Flags, Group, Handler, NodeCommand, ScriptCommand, TransactionCommand,
-};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Group, Handler, ScriptCommand, TransactionCommand};
 use nuthatch_proto::redirect::Redirect;
 use nuthatch_proto::resp::Protocol;
 
@@ -27,7 +25,6 @@ use super::thread::EngineSide;
 use crate::admin::client::command_name;
 use crate::admin::{pause, pubsub, sentinel};
 use crate::clients::pause::Concern;
-use crate::cluster::shard::reign::Threshold;
 use crate::state::Node;
 use crate::state::deferral::{Condition, Flow};
 use crate::state::role::{LOADING, Primary, READ_ONLY};
@@ -70,7 +67,7 @@ pub(super) fn is_open(env: &Env<'_>, session: &Session) -> bool {
         && !env.busy
         && !node.effects.is_closed()
         && !node.pause.is_on(env.now)
-        && !is_throttled(env)
+        && !is_paced(env)
         && session.multi.queue.is_none()
         && session.tracker.is_none()
         && session.proxy.is_none()
@@ -114,10 +111,6 @@ fn from_client(
         }
         check_limits(env, session, side, command).map_err(Objection::Local)?;
     }
-    if is_throttled(env) && !session.wait.has_waited_for_replicas && may_write(node, session, command) {
-        session.last_command = counters::place(spec);
-        return Ok(Some(session.retry(Condition::Replicas)));
-    }
     if env.is_open {
         return Ok(None);
     }
@@ -145,23 +138,22 @@ fn from_client(
         session.last_command = counters::place(spec);
         return Ok(Some(session.retry(Condition::Unpaused)));
     }
-    if session.reads.any() { freshness::check(env, session, command) } else { Ok(None) }
+    if session.reads.any()
+        && let Some(flow) = freshness::check(env, session, command)?
+    {
+        return Ok(Some(flow));
+    }
+    if env.is_replica {
+        return Ok(freshness::await_acknowledged(env, session, command));
+    }
+    Ok(if node.role.is_replica() { freshness::await_arrived(env, session, command) } else { None })
 }
 
-/// Whether replicas lack so much of the log that writes wait.
+/// Whether replicas lack so much of the log that a batch ends after its first write.
 #[inline]
-fn is_throttled(env: &Env<'_>) -> bool {
+pub(super) fn is_paced(env: &Env<'_>) -> bool {
     let Some(view) = &env.view else { return false };
-    view.replication.reign.is_throttled(Threshold::WriteLimit, env.thread.node.effects.log.tip())
-}
-
-/// Whether the command may add to the log now.
-#[cold]
-fn may_write(node: &Node, session: &Session, Command { spec, args, .. }: Command<'_>) -> bool {
-    let is_queued = session.multi.queue.is_some() && !ends_transaction(spec);
-    !is_queued
-        && spec.group != Group::PubSub
-        && pause::concerned(spec, args, session, &node.scripts) == Concern::Writes
+    view.replication.reign.pacing.is_on(env.thread.node.effects.log.tip())
 }
 
 /// The Sentinel port has no command on data, so it answers during a pause or a long script.
@@ -366,13 +358,4 @@ fn is_about_all_keys(spec: &CommandSpec) -> bool {
     spec.flags.contains(Flags::WRITE)
         && matches!(spec.handler, Handler::Keyspace(_))
         && spec.group != Group::Search
-}
-
-/// Whether a transaction may be over after the command.
-fn ends_transaction(spec: &CommandSpec) -> bool {
-    matches!(
-        spec.handler,
-        Handler::Transaction(TransactionCommand::Exec | TransactionCommand::Discard)
-            | Handler::Node(NodeCommand::Quit | NodeCommand::Reset)
-    )
 }

@@ -65,6 +65,7 @@ impl<'a> Batch<'a> {
             Some(_) => batch.engine.ledger.open(None, false),
             None => batch.engine.ledger.open(stake, node.effects.disk.is_logging()),
         }
+        batch.engine.ledger.logged_before = thread.tap.logged();
         receipt::check_epoch(batch.session, &batch.engine.ledger);
         batch.env.status = Status::of(node, batch.env.view.as_deref(), settings, batch.session);
         batch.env.replies_max = pushes::most(&settings.output_limits, batch.session.client.class());

@@ -1,5 +1,7 @@
 //! What all phases read: the time, the topology and the node's state, as a batch found them.
 
+use std::cell::Cell;
+
 use nuthatch_engine::OnBusy;
 use nuthatch_proto::ids::Timestamp;
 
@@ -15,6 +17,8 @@ pub(super) struct Env<'a> {
     pub(super) view: Option<ViewGuard>,
     /// Whether the engine was a replica's then.
     pub(super) is_replica: bool,
+    /// At a standalone replica, an earlier read of the batch has looked for writes that have arrived.
+    pub(super) has_polled_link: Cell<bool>,
     /// The thread's execution guard. None while a busy script holds the global lock.
     pub(super) guard: Option<nuthatch_engine::Turn<'a>>,
     /// A script takes long: only what may run beside it does.
@@ -38,6 +42,7 @@ impl<'a> Env<'a> {
             now,
             view: None,
             is_replica: false,
+            has_polled_link: Cell::new(false),
             guard: None,
             busy: false,
             is_open: false,

@@ -147,7 +147,7 @@ fn may_miss_writes(node: &Node) -> bool {
     node.cluster.as_ref().map(|cluster| cluster.replication()).is_some_and(|replication| {
         match node.engine.is_passive() {
             true => !replication.is_readable(),
-            false => replication.reign.is_shut(true),
+            false => replication.reign.has_lost_lease(true),
         }
     })
 }

@@ -63,6 +63,8 @@ pub(crate) struct Ledger {
     parts: Vec<Part>,
     /// What the commands have done that a transaction or a script has run so far; none if they had nothing to do with data.
     within: Option<Deed>,
+    /// How many bytes the thread had logged before the batch.
+    pub(super) logged_before: u64,
 }
 
 /// Replies that are not sent yet.
@@ -70,6 +72,8 @@ pub(crate) struct Ledger {
 pub(crate) struct Held {
     /// What they need from replicas.
     pub(crate) stake: Option<Stake>,
+    /// How many bytes their writes added to the replicas' log, if they are to be paced.
+    pub(crate) logged: Option<u64>,
     parts: Box<[Part]>,
 }
 
@@ -137,12 +141,14 @@ impl Ledger {
     }
 
     /// The replies are held back, if there are any that rest on something, and the ledger is the next batch's. `end`: where the log
-    /// ends.
-    pub(crate) fn take(&mut self, end: ReplicationOffset) -> Option<Held> {
-        let stake = self.stake.map(|stake| Stake { offset: stake.offset.min(end), ..stake });
-        let holds = self.is_open() && !self.parts.is_empty();
+    /// ends. `logged`: how many bytes the thread has logged in all.
+    pub(crate) fn take(&mut self, end: ReplicationOffset, logged: u64) -> Option<Held> {
+        let stake = self.stake().map(|stake| Stake { offset: stake.offset.min(end), ..*stake });
+        // A client that wants no replies is paced too.
+        let logged = self.wrote_in().map(|_| logged - self.logged_before).filter(|&bytes| bytes > 0);
+        let holds = (self.is_open() && !self.parts.is_empty()) || logged.is_some();
         self.close();
-        holds.then(|| Held { stake, parts: self.parts.as_slice().into() })
+        holds.then(|| Held { stake, logged, parts: self.parts.as_slice().into() })
     }
 
     /// The batch is over, and what it changed is in the log. `end`: where that ends.
@@ -187,8 +193,19 @@ impl Held {
         (stake.is_some() || effects.disk.is_logging()).then(|| {
             let (wrote, offset) = (deed == Deed::Wrote, effects.log.end());
             let part = Part { begin: 0, end: reply.len(), deed };
-            Self { stake: stake.map(|stake| Stake { wrote, offset, ..stake }), parts: [part].into() }
+            let stake = stake.map(|stake| Stake { wrote, offset, ..stake });
+            // Other connections have written in between, so the size is not known.
+            Self { stake, logged: stake.filter(|_| wrote).map(|_| 0), parts: [part].into() }
         })
+    }
+
+    /// For a client that wants no replies: it is only paced.
+    pub(crate) fn without_replies(self) -> Self {
+        Self { stake: None, logged: self.logged, parts: Box::default() }
+    }
+
+    pub(crate) fn has_replies(&self) -> bool {
+        !self.parts.is_empty()
     }
 
     /// Whether one of the replies is a write's.
@@ -382,7 +399,7 @@ mod tests {
         for (begin, end, deed) in [(7, 11, Deed::Wrote), (11, 18, Deed::Read), (26, 30, Deed::Wrote)] {
             ledger.note(Part { begin, end, deed }, || Some(ReplicationOffset(end as u64)));
         }
-        let held = ledger.take(ReplicationOffset(40)).expect("it is open");
+        let held = ledger.take(ReplicationOffset(40), 0).expect("it is open");
         assert_eq!(
             held.stake.expect("it has one"),
             Stake { wrote: true, offset: ReplicationOffset(30), ..stake }
@@ -394,7 +411,7 @@ mod tests {
 
         ledger.open(Some(Stake { insync: false, offset: UNKNOWN, ..stake }), false);
         ledger.note(Part { begin: 0, end: 5, deed: Deed::Wrote }, || panic!("the log is asked nothing"));
-        let held = ledger.take(ReplicationOffset(40)).expect("it is open");
+        let held = ledger.take(ReplicationOffset(40), 0).expect("it is open");
         assert_eq!(held.stake.expect("it has one").offset, ReplicationOffset(40));
     }
 }

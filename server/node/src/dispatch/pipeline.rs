@@ -9,9 +9,11 @@ use std::ops::ControlFlow;
 use nuthatch_budget::{Demand, SHORT_REPLY};
 use nuthatch_cluster::forwarding::control;
 use nuthatch_engine::OnBusy;
-use nuthatch_proto::command_table::{Flags, Handler};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand, Flags, Handler, keys};
+use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::outcome::Outcome;
 use nuthatch_proto::resp::{Args, Decoder, Limits, ReplyWriter};
+use nuthatch_proto::slot::Slot;
 
 use super::account::{self, Span};
 use super::admit::memory::RESERVES_FROM;
@@ -209,6 +211,7 @@ impl Batch<'_> {
                 Flow::Done if is_worth_a_write(replies.len() + self.engine.attachments.bytes()) => {
                     Turn::Flush
                 }
+                Flow::Done if !self.env.is_open && self.has_paced_write() => Turn::Flush,
                 Flow::Done => continue,
                 Flow::Close => Turn::Close,
                 Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(Box::new(self.defer(args))),
@@ -218,6 +221,11 @@ impl Batch<'_> {
         }
         self.account().span(span, window, buffer);
         None
+    }
+
+    #[inline(never)]
+    fn has_paced_write(&self) -> bool {
+        self.engine.ledger.wrote_in().is_some() && admit::is_paced(&self.env)
     }
 
     /// Forwards a short, plain request as it came, if that is all that the phases would do. Returns whether it has.
@@ -258,8 +266,8 @@ impl Batch<'_> {
         self.tally.counted = false;
         let began = self.tally.started;
         let flow = self.run_long(&request, args, replies);
-        self.session.wait.has_waited_for_replicas = false;
         if flow != Flow::Retry {
+            self.session.wait.position = None;
             self.session.wait.conflicts = 0;
         }
         if self.tally.counted {
@@ -275,6 +283,7 @@ impl Batch<'_> {
             Flow::Retry | Flow::Pending | Flow::Suspended => Turn::Wait(Box::new(self.defer(args))),
             flow @ (Flow::Done | Flow::Close) => {
                 self.session.wait.progress = None;
+                self.session.wait.resumption = None;
                 self.session.forwarded.stamped.note_reply(replies, begin);
                 self.session.silence(replies, begin);
                 if self.engine.ledger.is_open() {
@@ -373,9 +382,8 @@ impl Batch<'_> {
         let outcome = self.tally.failure.take().unwrap_or(Outcome::Done);
         self.engine.ledger.enter(request.spec, args, is_queued, outcome, begin..replies.len(), |spec| {
             match spec.handler {
-                // It may have read or written any slot.
                 Handler::Data(_) if thread.node.is_single() && !spec.has_one_key() && args.len() > 2 => {
-                    Some(thread.node.effects.log.end())
+                    Some(seen_in_any_slot(thread, spec, args))
                 }
                 Handler::Data(_) | Handler::Container => thread.tap.seen(request.slot),
                 Handler::Keyspace(_) | Handler::Transaction(_) | Handler::Script(_) | Handler::Node(_) => {
@@ -399,6 +407,25 @@ impl Batch<'_> {
             script: self.env.thread.suspended.outcome.take(),
             _exempt,
         }
+    }
+}
+
+/// Up to where the log tells of a command whose keys may be in several slots.
+#[inline(never)]
+fn seen_in_any_slot(thread: &Thread, spec: &CommandSpec, args: Args<'_>) -> ReplicationOffset {
+    let log = &thread.node.effects.log;
+    let end = log.end();
+    let is_confirmed =
+        thread.node.cluster.as_ref().is_none_or(|cluster| end <= cluster.replication().reign.confirmed());
+    let reads_only_its_keys =
+        spec.flags.contains(Flags::READONLY) && spec.handler != Handler::Data(DataCommand::SortRo);
+    match keys(spec, args) {
+        Ok(keys) if reads_only_its_keys && !is_confirmed => {
+            // A record that waits on a lane was written after the command ran.
+            let written = keys.into_iter().map(|at| log.written(Slot::of_key(args.at(at))));
+            written.max().map_or(end, |written| written.min(end))
+        }
+        Ok(_) | Err(_) => end,
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) fn has_part(view: Option<&View>) -> bool {
 
 #[inline]
 pub(super) fn is_cut_off(cluster: Option<&MetadataHandle>, insync: bool) -> bool {
-    cluster.is_some_and(|cluster| cluster.replication().reign.is_shut(insync))
+    cluster.is_some_and(|cluster| cluster.replication().reign.has_lost_lease(insync))
 }
 
 #[inline]

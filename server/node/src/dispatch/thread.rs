@@ -268,7 +268,13 @@ impl EngineSide {
             .with_notices(&*thread.node.pubsub, self.settings.notice_classes);
         cx.memory = thread;
         cx.request = self.request.as_ref();
-        cx.report_reads(thread.node.effects.is_recorded());
+        if thread.node.effects.is_recorded() {
+            cx.report_reads(true);
+            let logged = thread.node.effects.log.event_classes();
+            if !logged.is_empty() {
+                cx.log_events(logged);
+            }
+        }
         cx.no_touch = no_touch;
         cx.sees_expired = sees_expired;
         cx

@@ -23,6 +23,7 @@ pub(crate) mod time;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Instant;
 
 use nuthatch_budget::Account;
 use nuthatch_config::ReplicationSettings;
@@ -33,6 +34,7 @@ use parking_lot::Mutex;
 use self::backlog::{Backlog, Position};
 use self::local_expiry::LocalExpiry;
 use self::slots::Slots;
+pub(crate) use self::slots::UNREAD_MAX;
 use super::log::retention::Retention;
 use crate::clients::Client;
 use crate::clients::pushes::Chain;
@@ -157,6 +159,8 @@ struct Stream {
     asked: Option<(u64, u64)>,
     /// The changes that wait behind a copy of arrived slots.
     deferred: Option<Chain>,
+    /// When a congested follower was last disconnected.
+    dropped_at: Option<Instant>,
 }
 
 impl Stream {
@@ -318,10 +322,24 @@ impl Feed {
         1 + self.stream.lock().followers.len()
     }
 
-    /// Writes what a unit says. Called under the locks of its slots.
-    pub(crate) fn append(&self, unit: &mut Unit) {
+    /// Writes what a unit says. Called under the locks of its slots. Returns whether a follower is to be sent it now.
+    pub(crate) fn append(&self, unit: &mut Unit) -> bool {
         let mut stream = self.stream.lock();
-        if self.is_relaying() { unit.clear() } else { stream.write(unit) }
+        if self.is_relaying() {
+            unit.clear();
+            return false;
+        }
+        stream.write(unit);
+        stream.followers.iter().any(|place| place.kept.is_none())
+    }
+
+    /// Writes what waits to the followers' sockets, as far as they have room.
+    pub(crate) fn send_all(&self) {
+        if self.is_on() {
+            for follower in self.followers() {
+                follower.client.send_pushes();
+            }
+        }
     }
 
     /// Says how much memory is kept for followers: it falls as they take it.

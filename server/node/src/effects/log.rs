@@ -26,13 +26,13 @@ pub(crate) mod search;
 
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use nuthatch_budget::Account;
 use nuthatch_cluster::standby::checkpoint::Table;
-use nuthatch_engine::Padded;
 use nuthatch_engine::record::{Group, Record};
+use nuthatch_engine::{Classes, Padded};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -64,6 +64,8 @@ pub(crate) struct EffectLog {
     /// This process has logged a receipt.
     pub(crate) has_receipts: AtomicBool,
     searches: Mutex<search::Searches>,
+    /// The classes of keyspace events that replicas want.
+    event_classes: AtomicU32,
 }
 
 /// A consumer that must not miss a record, as a reader of the bounded log can.
@@ -108,6 +110,7 @@ impl Default for EffectLog {
             checkpoints: RwLock::default(),
             has_receipts: AtomicBool::new(false),
             searches: Mutex::default(),
+            event_classes: AtomicU32::new(0),
         }
     }
 }
@@ -119,6 +122,23 @@ impl EffectLog {
 
     fn active_subscriber(&self) -> Option<&dyn Subscriber> {
         self.subscriber.as_deref().filter(|subscriber| subscriber.is_active())
+    }
+
+    /// The classes of keyspace events that are logged.
+    #[inline]
+    pub(crate) fn event_classes(&self) -> Classes {
+        Classes::from_bits_retain(self.event_classes.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    pub(super) fn logs_events(&self) -> bool {
+        !self.event_classes().is_empty()
+    }
+
+    pub(crate) fn set_event_classes(&self, classes: Classes) {
+        if classes != self.event_classes() {
+            self.event_classes.store(classes.bits(), Ordering::Relaxed);
+        }
     }
 
     /// Keeps so many bytes from now on.
@@ -256,7 +276,12 @@ impl EffectLog {
             let offset = ring.end + (added - copied) as u64;
             (at, count) = (at + taken, count + u64::from(group.is_none()));
             match group.map(|group| group.note) {
-                None => self.slots[slot.index()].written.store(offset, Ordering::Relaxed),
+                None => {
+                    self.slots[slot.index()].written.store(offset, Ordering::Relaxed);
+                    if let Some(destination) = Record::destination(&records[at - taken..]) {
+                        self.slots[destination.index()].written.store(offset, Ordering::Relaxed);
+                    }
+                }
                 Some([]) => {}
                 Some(note) => self.apply_note(note, offset),
             }
@@ -504,7 +529,7 @@ mod tests {
         let mut records = Records::default();
         for key in [b"a", b"b"] {
             let effect = &Effect::Set { key, value: &[2; CHUNK], deadline: None };
-            records.push(0, Slot::of_key(key), effect);
+            records.push(0, Slot::of_key(key), effect, false);
         }
         let len = records.len();
         log.push_all(&log.lane(), &mut records);

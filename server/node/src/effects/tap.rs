@@ -13,7 +13,7 @@ mod receipts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use nuthatch_engine::{Effect, EffectSink, Running, Unit};
+use nuthatch_engine::{Effect, EffectSink, Event, Running, Unit};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -25,10 +25,10 @@ use crate::effects::log::lane::Lane;
 use crate::sys::headroom::{self, OnShortage};
 use crate::telemetry::counters::ThreadCounters;
 
-/// What changes more than so many bytes of records is not kept together.
+/// Beyond so many bytes, a request's records stay together only if their memory can be reserved.
 const GATHERED_MAX: usize = 16 * 1024 * 1024;
 
-/// The same with groups, or with the append log, which must not store a part of a transaction. Beyond it the log takes a new base.
+/// They never do beyond this. The append log, which must not store a part of a transaction, then takes a new base.
 const STORED_GATHERED_MAX: usize = if cfg!(test) { GATHERED_MAX } else { 1 << 30 };
 
 /// A batch's buffer doubles as it grows, and is then copied into the stream and into a replica's queue.
@@ -53,6 +53,8 @@ pub(crate) struct Tap {
     is_link: AtomicBool,
     /// It is writing on behalf of a blocked client.
     is_serving: AtomicBool,
+    /// It has queued commands for Redis replicas, and has not sent them.
+    has_fed: AtomicBool,
     pub(crate) invalidator: Invalidator,
 }
 
@@ -84,6 +86,7 @@ impl Tap {
             has_gathered,
             is_link,
             is_serving,
+            has_fed: AtomicBool::new(false),
             invalidator,
         }
     }
@@ -124,6 +127,32 @@ impl Tap {
     pub(crate) fn log_writes(&self) {
         if self.effects.is_recorded() {
             self.effects.log.bring_in_from(&self.lane);
+        }
+    }
+
+    /// How many bytes the thread has added to the log.
+    #[inline]
+    pub(crate) fn logged(&self) -> u64 {
+        self.lane.logged()
+    }
+
+    /// Whether [`Self::send_feed`] has anything to do.
+    #[inline]
+    pub(crate) fn has_fed(&self) -> bool {
+        self.has_fed.load(Ordering::Relaxed)
+    }
+
+    /// Writes the thread's changes to the Redis replicas whose sockets have room. Replies follow it, so a crash loses none of their writes.
+    pub(crate) fn send_feed(&self) {
+        if self.has_fed() {
+            self.has_fed.store(false, Ordering::Relaxed);
+            self.effects.feed.send_all();
+        }
+    }
+
+    fn feed(&self, unit: &mut Unit) {
+        if self.effects.feed.append(unit) {
+            self.has_fed.store(true, Ordering::Relaxed);
         }
     }
 
@@ -190,18 +219,17 @@ impl Tap {
     #[cold]
     fn gather_large(&self, gathered: &mut Group, db: usize, slot: Slot, effect: &Effect<'_>) {
         let (disk, len) = (&self.effects.disk, gathered.records.len() + effect.weight());
-        let fits = (disk.is_logging() || self.effects.logs_groups() || gathered.is_stamped())
-            && headroom::reserve(
-                self.log_copy(len).next_multiple_of(headroom::LARGE)
-                    + gathered.records.growth_for(effect).map_or(0, |size| size - gathered.records.len()),
-                OnShortage::Overdraw,
-            )
-            .is_ok();
+        let fits = headroom::reserve(
+            self.log_copy(len).next_multiple_of(headroom::LARGE)
+                + gathered.records.growth_for(effect).map_or(0, |size| size - gathered.records.len()),
+            OnShortage::Overdraw,
+        )
+        .is_ok();
         if disk.is_logging() && !fits {
             disk.log.detach();
             self.log_piece(gathered);
         }
-        gathered.records.push(db, slot, effect);
+        gathered.records.push(db, slot, effect, self.effects.log.logs_events());
         if gathered.records.len() > if fits { STORED_GATHERED_MAX } else { GATHERED_MAX } {
             if fits && disk.is_logging() {
                 disk.log.detach();
@@ -229,7 +257,7 @@ impl Tap {
                 {
                     headroom::reserve(size - len, OnShortage::Overdraw).unwrap_or_else(headroom::log_overrun);
                 }
-                gathered.records.push(db, slot, effect);
+                gathered.records.push(db, slot, effect, self.effects.log.logs_events());
             }
         } else if self.effects.is_recorded() {
             self.effects.log.push(&self.lane, db, slot, effect);
@@ -257,7 +285,7 @@ impl Tap {
             self.admit_large(unit, !unit.is_running());
         }
         if !unit.is_running() && !unit.is_empty() {
-            self.effects.feed.append(unit);
+            self.feed(unit);
         }
     }
 
@@ -288,6 +316,30 @@ impl EffectSink for Tap {
         }
         if self.effects.tracking.is_on() {
             self.invalidator.note(&self.effects.tracking, db, slot, effect);
+            if let Effect::Move { db, to, .. } = *effect {
+                self.invalidator.note(
+                    &self.effects.tracking,
+                    db,
+                    Slot::of_key(to),
+                    &Effect::Delete { key: to },
+                );
+            }
+        }
+    }
+
+    fn takes_moves(&self) -> bool {
+        self.effects.takes_moves()
+    }
+
+    fn log_event(&self, db: usize, event: &Event<'_>) {
+        if !self.effects.is_logged() || self.effects.is_closed() {
+            return;
+        }
+        if self.joined.load(Ordering::Relaxed) > 0 {
+            self.has_gathered.store(true, Ordering::Relaxed);
+            self.gathered.lock().records.push_event(db, event);
+        } else {
+            self.effects.log.push_event(&self.lane, db, event);
         }
     }
 
@@ -365,7 +417,7 @@ impl EffectSink for Tap {
         if unit.is_empty() || !self.effects.feed.is_on() || self.effects.is_closed() {
             unit.clear();
         } else {
-            self.effects.feed.append(&mut unit);
+            self.feed(&mut unit);
         }
     }
 }

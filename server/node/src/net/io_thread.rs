@@ -91,10 +91,7 @@ impl IoThread {
         let own_metrics = Arc::clone(&metrics);
         let seed = clock::seed()?;
         let thread = thread::Builder::new().name(format!("io-{index}")).spawn(move || {
-            let waiting = Waiting::new(
-                node.cluster.as_ref().map(MetadataHandle::replication),
-                Arc::clone(&node.effects),
-            );
+            let waiting = Waiting::new(node.cluster.as_ref().map(MetadataHandle::replication));
             let mut thread = Thread::new(node, seed);
             thread.waiting = waiting;
             let thread = Rc::new(thread);
@@ -164,8 +161,10 @@ async fn serve(
     if let Some(cluster) = &thread.node.cluster {
         let (own, handle) = (Rc::clone(&thread), cluster.clone());
         spawn_local(async move { own.waiting.attend(&handle.replication().reign).await });
-        let (own, handle) = (Rc::clone(&thread), cluster.clone());
-        spawn_local(async move { own.waiting.hasten(&handle.replication().reign).await });
+        if let Some(exchange) = cluster.exchange.clone() {
+            let own = Rc::clone(&thread);
+            spawn_local(async move { exchange.serve(&own.waiting).await });
+        }
     }
     let links = Links::start(&thread, index, connection::spawn_forwarded);
     if index == 0 {

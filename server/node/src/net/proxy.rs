@@ -35,7 +35,7 @@ use self::host::{Entry, Link};
 use self::idle::Idle;
 pub(super) use self::links::Links;
 use self::replies::Replies;
-use super::socket::{Closed, OnEof, Socket};
+use super::socket::{Awaited, Closed, OnEof, Socket};
 use crate::clients::Client;
 use crate::clients::maintenance::Site;
 use crate::clients::tracking::Mode;
@@ -81,6 +81,8 @@ struct Driver<'a, 's> {
     was_refused: bool,
     /// The replies so far may end inside that of a transaction, where no push can follow.
     is_about_clients: bool,
+    /// Whether a client that times out may leave requests of the round that are not sent yet.
+    awaited: Awaited,
 }
 
 impl Forwarder {
@@ -127,8 +129,18 @@ impl Forwarder {
             session.proxy.as_mut().map(|proxy| std::mem::take(&mut proxy.round)).unwrap_or_default();
         session.client.begin_wait(round.parts.bytes.len());
         let is_about_clients = round.is_about_clients();
-        let mut driver =
-            Driver { thread, socket, session, channels, replies, idle, was_refused: false, is_about_clients };
+        let awaited = if round.requests.len() > 1 { Awaited::Turn } else { Awaited::Commit };
+        let mut driver = Driver {
+            thread,
+            socket,
+            session,
+            channels,
+            replies,
+            idle,
+            was_refused: false,
+            is_about_clients,
+            awaited,
+        };
         let ended = driver.run(&mut round, is_postponed).await;
         if replies.must_close() {
             socket.flush().await?;
@@ -267,8 +279,11 @@ impl Driver<'_, '_> {
                 timer = Some(host.links.next_topology(Duration::from_millis(time.since(host.now()))));
             }
             let known = caller(self.thread, self.socket, &self.session.client);
-            let on_eof =
-                if is_blocking && known.input == Input::Open { OnEof::Close } else { OnEof::Continue };
+            let on_eof = match (is_blocking, known.input) {
+                (true, Input::Open) => OnEof::Close,
+                (false, _) if self.session.awaits_replies() => OnEof::CloseIfTimedOut(self.awaited),
+                _ => OnEof::Continue,
+            };
             let Self { thread, channels, session, .. } = self;
             let waited = self.socket.wait(on_eof, |cx| {
                 let stepped =

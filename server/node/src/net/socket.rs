@@ -4,7 +4,7 @@
 //! Every wait of a connection therefore goes through [`Socket::wait`], which keeps reading and writing. While replies are unsent,
 //! further requests run only if they are longer than those replies, so the node keeps whichever is smaller.
 //!
-//! A client that must wait for memory is not read from.
+//! Of a client that must wait for memory only a little is read, to notice that it has gone.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -67,8 +67,22 @@ pub(super) enum OnEof {
     Continue,
     /// The wait could last for ever, or hand an element to a client that is gone.
     Close,
-    /// The wait is for memory or replicas, so nothing is read.
+    /// The wait is for memory, so nothing is read.
     Unnoticed,
+    /// The wait ends if the client has timed out with a request that has not run. That could undo what the client has done since.
+    /// One that closes its sending side at once keeps its pipeline.
+    CloseIfTimedOut(Awaited),
+}
+
+/// What such a wait is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// The commit of requests that have run. Only further input has not.
+    Commit,
+    /// A request's turn.
+    Turn,
+    /// A request's memory. Only a little more is read.
+    Memory,
 }
 
 pub(super) struct Socket<'a> {
@@ -419,6 +433,8 @@ impl<'a> Socket<'a> {
     ) -> Result<T, Closed> {
         self.thread.node.clients.enforce_memory_limit();
         let mut delay = None;
+        let mut silence = None;
+        let mut is_timeout_possible = false;
         poll_fn(|cx| {
             self.check_open()?;
             if let Poll::Ready(done) = poll(self, cx) {
@@ -430,7 +446,10 @@ impl<'a> Socket<'a> {
             // Keys are evicted to read ahead only if the wait could deadlock, or must notice that the client has gone.
             let must_read = on_eof == OnEof::Close || !self.is_flushed();
             let size = self.input.len() + self.input.growth();
+            let has_read_enough =
+                on_eof == OnEof::CloseIfTimedOut(Awaited::Memory) && self.input.len() >= SHORT_READ;
             if on_eof == OnEof::Unnoticed
+                || has_read_enough
                 || (!must_read
                     && size >= RESERVES_FROM
                     && size as u64 > BUDGET.spare().saturating_sub(BUDGET.buffers()))
@@ -443,21 +462,58 @@ impl<'a> Socket<'a> {
             if must_read {
                 ready!(self.poll_reserve(cx))?;
             }
-            if ready!(self.poll_fill(cx))? > 0 {
+            let Poll::Ready(len) = self.poll_fill(cx)? else {
+                if self.has_request_to_drop(on_eof) {
+                    // A timer, because the clock would also count a stall of this thread, in which the end may have come at once.
+                    let timer = silence.get_or_insert_with(|| {
+                        Box::pin(sleep(Duration::from_millis(
+                            CLIENT_TIMEOUT_MIN_MS.saturating_sub(self.silence_ms()),
+                        )))
+                    });
+                    is_timeout_possible = timer.as_mut().poll(cx).is_ready();
+                }
+                return Poll::Pending;
+            };
+            if len > 0 {
+                silence = None;
+                is_timeout_possible = false;
                 self.client.set_active(clock::now());
                 // One read at a time, so that other connections run in between.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let silence = || clock::now().0.saturating_sub(self.client.last_active().0);
-            self.eof.get_or_insert_with(|| silence() >= CLIENT_TIMEOUT_MIN_MS);
-            if on_eof == OnEof::Close && self.output.is_empty() {
+            self.eof = self.eof.or(Some(self.silence_ms() >= CLIENT_TIMEOUT_MIN_MS));
+            if (on_eof == OnEof::Close || is_timeout_possible) && self.output.is_empty() {
                 Poll::Ready(Err(Closed))
             } else {
                 Poll::Pending
             }
         })
         .await
+    }
+
+    fn silence_ms(&self) -> u64 {
+        clock::now().0.saturating_sub(self.client.last_active().0)
+    }
+
+    fn has_request_to_drop(&self, on_eof: OnEof) -> bool {
+        match on_eof {
+            OnEof::CloseIfTimedOut(Awaited::Commit) => self.input.len() > 0,
+            OnEof::CloseIfTimedOut(Awaited::Turn | Awaited::Memory) => true,
+            OnEof::Continue | OnEof::Close | OnEof::Unnoticed => false,
+        }
+    }
+
+    /// Whether the client wants no more of a blocking command.
+    pub(super) fn has_left(&self) -> bool {
+        self.has_eof() || (self.client.forwarded.is_some() && self.is_cancelled())
+    }
+
+    /// Lets every thread send a Redis replica its pushes.
+    pub(super) fn share(&mut self) {
+        if let Wire::Resp(stream @ (Stream::Tcp(_) | Stream::Tls(_) | Stream::Unix(_))) = &mut self.stream {
+            self.client.set_sender(&stream.share());
+        }
     }
 
     /// Whether the entry node of a forwarded client has ended the wait.

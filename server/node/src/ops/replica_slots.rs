@@ -18,6 +18,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;
 
 use crate::cluster::control::MetadataHandle;
+use crate::effects::feed::UNREAD_MAX;
 use crate::state::Node;
 use crate::state::shutdown::Stage;
 use crate::storage::pipe::{Piece, Pipe};
@@ -97,7 +98,7 @@ fn wait_for_readers(node: &Node) -> io::Result<()> {
         return Err(io::Error::other("the changes that wait behind them have filled the memory"));
     }
     if began.elapsed() >= timeout {
-        feed.disconnect_congested();
+        feed.disconnect_congested(UNREAD_MAX, "has timed out");
     }
     yield_to_requests();
     Ok(())

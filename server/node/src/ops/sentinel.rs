@@ -47,7 +47,7 @@ pub(crate) fn describe_in_any_role(node: &Node, tls: bool) -> Result<Service, No
         endpoint_type: settings.cluster.endpoint_type,
         now: clock::to_wall(clock::now()),
         node_timeout: settings.cluster.node_timeout,
-        lacks_lease: replication.reign.is_shut(true),
+        lacks_lease: replication.reign.has_lost_lease(true),
         unreadable,
     };
     cluster.shared.members.probes.refresh();

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,6 +115,7 @@ pub(super) fn follow(thread: &Thread, wire: &mut Wire<'_>, place: &mut Place) ->
     let (addr, laddr) = (stream.peer_addr().unwrap_or(nowhere), stream.local_addr().unwrap_or(nowhere));
     let client = thread.node.clients.register(addr, laddr, stream.as_raw_fd(), clock::now());
     client.set_primary();
+    thread.node.role.arrivals.set_socket(stream.as_fd().try_clone_to_owned().ok().map(Into::into));
     thread.tap.set_link();
     let mut session = Session::internal(Arc::clone(&client));
     session.db = place.db;
@@ -131,6 +132,7 @@ pub(super) fn follow(thread: &Thread, wire: &mut Wire<'_>, place: &mut Place) ->
         acknowledged: 0,
     };
     let over = reading.run();
+    thread.node.role.arrivals.set_socket(None);
     reading.session.end(&thread.node.engine);
     thread.node.clients.remove(client.id);
     over
@@ -216,7 +218,7 @@ impl Reading<'_, '_, '_> {
                     self.acknowledge(&mut pulse)?;
                 }
                 Beat::Wait(pause) => {
-                    if self.wire.fill(pause)? {
+                    if self.wire.fill_tracked(pause, &self.thread.node.role.arrivals)? {
                         self.session.client.set_active(clock::now());
                         pulse.heard(clock::monotonic());
                     }

@@ -15,6 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::state::role::arrivals::Arrivals;
 use crate::state::role::{Order, Primary, Wish};
 use crate::telemetry::totals::Total;
 use crate::transport::outgoing::Connection;
@@ -131,8 +132,14 @@ impl<'r> Wire<'r> {
 
     /// Waits so long for more bytes; whether any came.
     pub(super) fn fill(&mut self, patience: Duration) -> Result<bool, Broken> {
+        self.fill_tracked(patience, &Arrivals::default())
+    }
+
+    /// The same for the stream, on which reads may wait.
+    pub(super) fn fill_tracked(&mut self, patience: Duration, arrivals: &Arrivals) -> Result<bool, Broken> {
         let Self { runtime, duty, connection } = self;
-        match duty.during(runtime, async { timeout(patience, connection.fill(READ_AT_ONCE)).await })? {
+        let read = arrivals.track(connection.fill(READ_AT_ONCE));
+        match duty.during(runtime, async { timeout(patience, read).await })? {
             Err(_elapsed) => Ok(false),
             Ok(Ok(0)) => Err(Broken::Closed),
             Ok(Ok(len)) => {

@@ -75,6 +75,11 @@ pub(crate) struct Resumption {
 }
 
 impl Resumption {
+    /// For a command that begins to wait before it has run.
+    pub(crate) fn since(since: Instant) -> Self {
+        Self { since, waited: Duration::ZERO, rank: None, stream_ids: OwnedArgs::default() }
+    }
+
     /// The arguments to run it with, if they differ.
     pub(crate) fn resolve(&self, args: Args<'_>) -> Option<OwnedArgs> {
         let ids = self.stream_ids.as_args();

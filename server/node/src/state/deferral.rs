@@ -58,12 +58,10 @@ pub(crate) enum Condition {
     Unblocked(Blocker),
     /// The replies to the earlier requests of a client of the proxy port.
     Forwarded,
-    /// At a replica, the writes of the connection's token.
+    /// At a replica, the writes of the connection's token, or those that are acknowledged.
     Position,
     /// Its reservation, or the memory controller's next step.
     Memory,
-    /// Replicas that lack too much of the log for another write.
-    Replicas,
     /// What the next step of KEYS or an `FT.*` command needs. Its stepper knows that.
     Step,
 }
@@ -184,6 +182,10 @@ impl Deferral {
 
     pub(crate) fn blocks_saves(&self) -> bool {
         matches!(self, Self::Finish(_, Rules::Save | Rules::Script))
+    }
+
+    pub(crate) fn is_retry(&self) -> bool {
+        matches!(self, Self::Retry(_))
     }
 
     pub(crate) fn awaits_end_of_pause(&self) -> bool {

@@ -9,6 +9,7 @@
 //! what is. While all data is being replaced next to nothing is answered (LOADING): that begins and ends while no thread
 //! has a turn, so no command sees a part.
 
+pub(crate) mod arrivals;
 pub(crate) mod left_out;
 mod standing;
 
@@ -79,6 +80,7 @@ pub(crate) struct Role {
     /// The primary's edits of search indexes that the cluster has yet to commit, each with its database.
     pub(crate) index_edits: Mutex<Vec<(usize, nuthatch_search::Edit)>>,
     pub(crate) left_out: Mutex<left_out::LeftOut>,
+    pub(crate) arrivals: arrivals::Arrivals,
 }
 
 impl Role {
@@ -97,6 +99,7 @@ impl Role {
             awaits_indexes: AtomicBool::new(true),
             index_edits: Mutex::default(),
             left_out: Mutex::default(),
+            arrivals: arrivals::Arrivals::default(),
         }
     }
 

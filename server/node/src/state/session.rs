@@ -117,6 +117,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Whether the client reads a reply to each request, so that closing after a silence means a timeout. Memcached has `noreply`.
+    pub(crate) fn awaits_replies(&self) -> bool {
+        self.replies == Replies::On && !self.client.listener.is_memcached()
+    }
+
     /// The state in which the connection's suspended script goes on.
     pub(crate) fn for_script(&self) -> Self {
         let Self { protocol, db, readonly, asking, no_touch, durability, caching, .. } = *self;

@@ -2,6 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+/// The output that no thread's own counter has, since the start.
+pub(crate) static SHARED_OUTPUT: AtomicU64 = AtomicU64::new(0);
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Total {
     ReplicationBytesIn,

@@ -9,16 +9,17 @@
 //! Neighbours: `incoming` accepts such a connection by how it begins ([`PREFACE`]), [`peers`](super::peers) opens one.
 
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use nuthatch_proto::framing::{self, Laden};
 use nuthatch_proto::ids::NodeId;
-use nuthatch_tls::Stream;
+use nuthatch_tls::{Detached, Stream};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 
@@ -100,6 +101,16 @@ impl Line {
         Ok((Reader { source, ..self.reader }, writer, local))
     }
 
+    /// Takes it from its runtime.
+    pub(crate) fn detach(self) -> io::Result<DetachedLine> {
+        let stream = Detached::new(self.reader.source.unsplit(self.writer.sink))?;
+        Ok(DetachedLine {
+            writer: Writer::new(Unwatched(stream)),
+            come: self.reader.come,
+            _place: self.place,
+        })
+    }
+
     /// Who has opened it.
     pub(crate) fn caller(&self) -> &Caller {
         &self.place.caller
@@ -110,6 +121,96 @@ impl Line {
         let (come, stream, place) = incoming.into_parts();
         let (source, writer) = split(stream);
         Self { reader: Reader { source, come: come.into(), most: SAID_MAX }, writer, place }
+    }
+}
+
+/// A replica's connection that any thread may use. Nothing waits: the caller watches the socket.
+#[derive(Debug)]
+pub(crate) struct DetachedLine {
+    writer: Writer<Unwatched>,
+    come: BytesMut,
+    _place: Place,
+}
+
+impl DetachedLine {
+    pub(crate) fn socket(&self) -> &Arc<TcpStream> {
+        self.writer.sink.0.socket()
+    }
+
+    /// Reads once for [`Self::take`]. Returns whether more may be there. The end of the connection is an error.
+    pub(crate) fn fill(&mut self) -> io::Result<bool> {
+        let stream = &mut self.writer.sink.0;
+        let mut buffer = [0; 1024];
+        match stream.read(&mut buffer) {
+            Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
+            Ok(len) => {
+                self.come.extend_from_slice(&buffer[..len]);
+                Ok(len == buffer.len() || stream.is_encrypted())
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The next message, if it has come whole.
+    pub(crate) fn take<M: Laden>(&mut self) -> io::Result<Option<M>> {
+        framing::decode(&mut self.come, SAID_MAX)
+            .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+    }
+
+    /// Whether bytes wait for room in the socket.
+    pub(crate) fn is_blocked(&self) -> bool {
+        !self.writer.is_clear()
+    }
+
+    /// Sends a message on a line that is not blocked. What the socket does not take waits for [`Self::flush`].
+    pub(crate) fn send<M: Laden>(&mut self, message: M) -> io::Result<()> {
+        self.writer.put(message);
+        if self.writer.load.len() < WAITING_MAX {
+            self.writer.waiting.extend_from_slice(&std::mem::take(&mut self.writer.load));
+        }
+        self.flush()
+    }
+
+    /// Sends as much of what waits as the socket takes.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        match self.writer.poll_flush(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(flushed) => flushed,
+            Poll::Pending => Ok(()),
+        }
+    }
+}
+
+/// A sink that is pending while its socket is full, and wakes nobody.
+#[derive(Debug)]
+struct Unwatched(Detached);
+
+fn pending_if_full<T>(result: io::Result<T>) -> Poll<io::Result<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
+        result => Poll::Ready(result),
+    }
+}
+
+impl AsyncWrite for Unwatched {
+    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        pending_if_full(self.0.write(bytes))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        pending_if_full(self.0.write_vectored(slices))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        pending_if_full(self.0.flush())
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_flush(cx)
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! An enum instead of a trait object, so that reads and writes are direct calls.
 
+pub(crate) mod shared;
+
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,6 +21,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use self::shared::SharedStream;
 use super::pipe::Pipe;
 use super::tls::Tls;
 
@@ -77,15 +80,24 @@ pub(crate) enum Stream {
     Unix(UnixStream),
     /// A client of some proxy port.
     Forwarded(Pipe),
+    Shared(Arc<SharedStream>),
 }
 
 impl Stream {
+    /// Lets other threads write to it too.
+    pub(crate) fn share(&mut self) -> Arc<SharedStream> {
+        let [placeholder, _] = Pipe::pair();
+        let shared = Arc::new(SharedStream::new(std::mem::replace(self, Self::Forwarded(placeholder))));
+        *self = Self::Shared(Arc::clone(&shared));
+        shared
+    }
+
     /// Has the kernel reset the connection when it is closed, also by the end of the process. That drops unsent bytes.
     pub(crate) fn set_reset_on_close(&self, resets: bool) {
         let socket = match self {
             Self::Tcp(stream) => stream,
             Self::Tls(stream) => stream.socket(),
-            Self::Unix(_) | Self::Forwarded(_) => return,
+            Self::Unix(_) | Self::Forwarded(_) | Self::Shared(_) => return,
         };
         let _ = SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO));
     }
@@ -111,6 +123,7 @@ impl Stream {
             }
             Self::Unix(stream) => register_again(stream, UnixStream::from_std, UnixStream::into_std),
             Self::Forwarded(_) => Ok(()),
+            Self::Shared(shared) => shared.with(Self::move_to_current_runtime),
         }
     }
 
@@ -129,7 +142,7 @@ impl Stream {
                 let path = Address::Unix(stream.local_addr()?.as_pathname().unwrap_or(Path::new("")).into());
                 Ok((path.clone(), path))
             }
-            Self::Forwarded(_) => Err(io::ErrorKind::Unsupported.into()),
+            Self::Forwarded(_) | Self::Shared(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
@@ -142,7 +155,11 @@ impl Stream {
     /// Whether bytes that were written still wait for the socket. Any later write sends them first.
     #[inline]
     pub(crate) fn has_unsent(&self) -> bool {
-        matches!(self, Self::Tls(stream) if stream.has_unsent())
+        match self {
+            Self::Tls(stream) => stream.has_unsent(),
+            Self::Shared(shared) => shared.has_unsent(),
+            Self::Tcp(_) | Self::Unix(_) | Self::Forwarded(_) => false,
+        }
     }
 
     #[inline]
@@ -152,6 +169,7 @@ impl Stream {
             Self::Tls(stream) => stream.try_write(bytes),
             Self::Unix(stream) => stream.try_write(bytes),
             Self::Forwarded(pipe) => pipe.try_write([bytes]),
+            Self::Shared(shared) => shared.try_write_vectored(&[IoSlice::new(bytes)]),
         }
     }
 
@@ -161,6 +179,7 @@ impl Stream {
             Self::Tls(stream) => stream.try_write_vectored(slices),
             Self::Unix(stream) => stream.try_write_vectored(slices),
             Self::Forwarded(pipe) => pipe.try_write(slices.iter().map(|slice| &**slice)),
+            Self::Shared(shared) => shared.try_write_vectored(slices),
         }
     }
 
@@ -170,7 +189,7 @@ impl Stream {
             Self::Tcp(stream) => stream.shutdown().await,
             Self::Tls(stream) => stream.shutdown().await,
             Self::Unix(stream) => stream.shutdown().await,
-            Self::Forwarded(_) => Err(io::ErrorKind::Unsupported.into()),
+            Self::Forwarded(_) | Self::Shared(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
@@ -180,6 +199,7 @@ impl Stream {
             Self::Tls(stream) => stream.poll_read_ready(cx),
             Self::Unix(stream) => stream.poll_read_ready(cx),
             Self::Forwarded(pipe) => pipe.poll_read(cx, 0, |_| {}).map(|_| Ok(())),
+            Self::Shared(shared) => shared.with(|stream| stream.poll_read_ready(cx)),
         }
     }
 
@@ -189,6 +209,7 @@ impl Stream {
             Self::Tls(stream) => stream.socket().poll_write_ready(cx),
             Self::Unix(stream) => stream.poll_write_ready(cx),
             Self::Forwarded(pipe) => pipe.poll_drained(cx, WINDOW / 2).map(|_| Ok(())),
+            Self::Shared(shared) => shared.with(|stream| stream.poll_write_ready(cx)),
         }
     }
 }
@@ -226,6 +247,7 @@ impl AsyncRead for Stream {
             Self::Forwarded(pipe) => {
                 pipe.poll_read(cx, buffer.remaining(), |bytes| buffer.put_slice(bytes)).map(|_| Ok(()))
             }
+            Self::Shared(shared) => shared.with(|stream| Pin::new(stream).poll_read(cx, buffer)),
         }
     }
 }
@@ -237,6 +259,7 @@ impl AsRawFd for Stream {
             Self::Tls(stream) => stream.socket().as_raw_fd(),
             Self::Unix(stream) => stream.as_raw_fd(),
             Self::Forwarded(_) => -1,
+            Self::Shared(shared) => shared.with(|stream| stream.as_raw_fd()),
         }
     }
 }

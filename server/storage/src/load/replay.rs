@@ -109,8 +109,8 @@ fn partition(
             continue;
         }
         let worker = slot.index() / SLOTS_PER_RUN % partitions.len();
-        if len > QUEUED_RECORD_MAX {
-            // Earlier records of other slots come first too: they may free the memory that this one needs.
+        if len > QUEUED_RECORD_MAX || Record::destination(records).is_some() {
+            // Earlier records of other slots come first too: they may free the memory that this one needs, or change its destination.
             if !is_idle || !partitions.iter().all(Partition::is_empty) {
                 break;
             }

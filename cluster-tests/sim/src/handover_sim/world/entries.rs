@@ -49,9 +49,9 @@ impl Nodes for World {
             seen: Seen {
                 reign: shard.epoch.0,
                 commit,
-                end: None,
                 released: commit,
-                is_outrun: false,
+                sent: commit,
+                async_until: Time(0),
                 lease_until: if shard.isr.len() > 1 { Time(one.lease) } else { Time::NEVER },
                 is_enough: true,
                 is_cut_off: false,

@@ -192,6 +192,28 @@ pub(super) fn pause(run: &mut Run) {
     run.allow_missed_messages(index, dropped);
 }
 
+/// While a replica stands still, a worker gives up on a write and the pop behind it. It takes no job.
+pub(super) fn time_out(run: &mut Run) {
+    let tag = run.choose(&TAGS);
+    let shard = &run.deployment.shards[run.deployment.shard_of(tag)];
+    let Some(&index) = shard.members.get(1) else { return run.note("the shard has no replica") };
+    let dropped = run.server(index).number("pubsub_cluster_dropped");
+    run.allow_crash(&[index]);
+    let primary = &run.deployment.owner(tag).server;
+    let mut worker = primary.connect();
+    worker.talk(&[("CLIENT DURABILITY insync", "+OK"), ("CLIENT SETNAME impatient", "+OK")]);
+    run.server(index).signal("STOP");
+    worker.send(format!("SET {{{tag}}}heartbeat 1\r\nBRPOP {{{tag}}}left 0\r\n"));
+    sleep(Duration::from_millis(120));
+    drop(worker);
+    eventually("the worker has gone", || !primary.run("CLIENT LIST").contains("name=impatient"));
+    assert_eq!(primary.run(&format!("LPUSH {{{tag}}}left job")), "1");
+    assert_eq!(primary.run(&format!("DEL {{{tag}}}left {{{tag}}}heartbeat")), "2");
+    run.await_departure(index);
+    run.server(index).signal("CONT");
+    run.allow_missed_messages(index, dropped);
+}
+
 /// A subscriber that misses a message meanwhile is disconnected. No other client notices more than the delay, which outlasts `search-timeout`.
 pub(super) fn pause_sidecar(run: &mut Run) {
     let Some(sidecar) = &run.sidecar else { return run.note("the cluster is too old for one") };

@@ -60,6 +60,8 @@ pub(super) struct Peer {
     pub(super) covered: Option<Time>,
     /// The most bytes that it has lacked since it last kept up.
     peak_lag: u64,
+    /// It answers, but has long been taking no records.
+    pub(super) is_stalled: bool,
     data: Data,
     pub(super) primary_clock: PrimaryClock,
     /// When it last promised, at the earliest, and how long a lease that promise covers.
@@ -85,6 +87,7 @@ impl Peer {
             caught_up: None,
             covered: None,
             peak_lag: 0,
+            is_stalled: false,
             data: Data::Stale,
             primary_clock: PrimaryClock::default(),
             promised: None,
@@ -146,7 +149,7 @@ impl Peer {
         }
     }
 
-    /// Whether it holds up what it is required for: it is silent or too far behind. `kept` is what the primary still has of its
+    /// Whether it holds up what it is required for: it is silent, stalled or too far behind. `kept` is what the primary still has of its
     /// log: one record may be longer than all that a member may lack, and it is waited for as any other, for as long as that takes.
     pub(super) fn is_late(&self, now: Time, kept: &Range<ReplicationOffset>, timings: &Timings) -> bool {
         let acked = self.acked.unwrap_or(kept.end);
@@ -158,7 +161,7 @@ impl Peer {
         // A new primary serves only when its replicas have caught up, so a trickle must not hold it up either.
         let lacks_since = self.covered.or(self.acked.map(|_| self.required_since));
         let is_slow = lacks_since.is_some_and(|since| now.since(since) > allowed_ms);
-        now.since(self.heard) >= timings.shrink_ms || lacks_much || is_slow
+        now.since(self.heard) >= timings.shrink_ms || self.is_stalled || lacks_much || is_slow
     }
 
     /// Whether it gets more than it can take: it was heard, and lacked what was old already. Silence is something else.
@@ -252,6 +255,7 @@ impl Peers {
         let Some(peer) = self.get_mut(member).filter(|peer| session > peer.session) else { return false };
         (peer.session, peer.stage, peer.acked, peer.heard) = (session, Stage::Unknown, None, now);
         (peer.synced, peer.caught_up) = (Synced::NoBase, None);
+        peer.is_stalled = false;
         true
     }
 
@@ -295,11 +299,6 @@ impl Peers {
         acked.push(end);
         acked.sort_unstable();
         acked[(acked.len() - 1) / 2]
-    }
-
-    /// Whether a required member does not keep up.
-    pub(super) fn are_outrun(&self, timings: &Timings) -> bool {
-        self.required().any(|peer| peer.is_outrun(timings))
     }
 
     /// When a lease of at most `lease_ms` ends by the required members' promises; never if there is none to promise.

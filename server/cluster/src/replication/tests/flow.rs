@@ -356,3 +356,22 @@ fn a_replica_of_an_earlier_release_keeps_the_fixed_window() {
     flow.note_sent(Time(0), BACKLOG);
     assert_eq!([FRAME - 1, FRAME].map(|unacked| flow.is_full(unacked, WINDOW_MAX)), [false, true]);
 }
+
+#[test]
+fn only_a_replica_that_has_read_its_records_stalls() {
+    let timings = Timings::default();
+    // Whether it counts as stalled after it has repeated that for longer than a silent one is tolerated.
+    let is_stalled = |received, acked: &dyn Fn(u64) -> u64| {
+        let mut flow = Flow::new(Time(0));
+        flow.note_sent(Time(0), 1000);
+        for ms in (0..=400).step_by(50) {
+            flow.note_received(Time(ms), received, 1000 - acked(ms), &timings);
+            flow.note_acked(Time(ms), acked(ms), 1000);
+        }
+        flow.is_stalled(&timings)
+    };
+    assert!(is_stalled(1000, &|_| 100));
+    assert!(!is_stalled(100, &|_| 100), "the link is slow");
+    assert!(!is_stalled(1000, &|ms| ms), "the replica is slow");
+    assert!(!is_stalled(1000, &|_| 1000), "it has everything");
+}

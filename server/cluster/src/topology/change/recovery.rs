@@ -74,14 +74,17 @@ impl Topology {
 
     /// Whether the copy has every write that clients were told is done. With `async` only the primary's can.
     fn is_complete(&self, shard: &Shard, known: &Restarted) -> bool {
+        // Until version 9, some member may have `async` as its default.
+        let durability =
+            if self.version() < ClusterVersion::V9 { Durability::Async } else { Durability::default() };
+        let policy = Policy { durability, ..Policy::default() }.agreed(self);
         known.copy.complete
             && known.copy.incarnation == known.member.incarnation
-            && (known.member == shard.primary
-                || Policy::default().agreed(self).durability == Durability::Insync)
+            && (known.member == shard.primary || policy.durability == Durability::Insync)
     }
 
     /// Whether every in-sync member of the shard has restarted or is declared failed.
-    pub(crate) fn has_no_live_copy(&self, shard: &Shard) -> bool {
+    pub fn has_no_live_copy(&self, shard: &Shard) -> bool {
         shard.is_offline() || shard.unreported().all(|node| self.has_failed(node))
     }
 
@@ -200,8 +203,8 @@ mod tests {
 
     #[test]
     fn a_replicas_copy_is_complete_only_with_insync() {
-        let insync = TopologyChange::Config { key: DURABILITY.into(), value: Some("insync".into()) };
-        for (topology, primary) in [(cluster(), 1), (apply(&cluster(), insync), 2)] {
+        let chosen = TopologyChange::Config { key: DURABILITY.into(), value: Some("async".into()) };
+        for (topology, primary) in [(apply(&cluster(), chosen), 1), (cluster(), 2)] {
             let topology = fail(&back(&topology, 2, copy(2, 5, true)), 1);
             assert_eq!(shard(&topology).primary.node, node_id(primary));
         }

@@ -166,7 +166,8 @@ impl Topology {
         let slot_epoch = self.next_epoch(index);
         let Some(shard) = self.shard_of(life.node) else { return };
         let nothing_to_lose = self.restarts_empty() || !self.has_slots(shard.id);
-        let primary = self.registered(shard.primary.node).filter(|_| nothing_to_lose);
+        let may_be_empty = nothing_to_lose && !self.awaits_recent_copy(shard, life.node);
+        let primary = self.registered(shard.primary.node).filter(|_| may_be_empty);
         let id = shard.id;
         let Ok(shard) = self.shard_mut(id) else { return };
         match primary {
@@ -175,6 +176,22 @@ impl Topology {
             Some(primary) => shard.begin_anew(index, primary, slot_epoch),
             None => shard.state = ShardState::Offline,
         }
+    }
+
+    /// Whether a cache whose primary has returned empty stays offline for a moment: a replica may continue from its copy.
+    fn awaits_recent_copy(&self, shard: &Shard, returned: NodeId) -> bool {
+        self.continues_from_recent_copies()
+            && self.has_slots(shard.id)
+            && shard.primary.node == returned
+            && shard.replicas.iter().any(|node| !self.has_failed(*node))
+    }
+
+    /// Whether a shard that has lost its in-sync set goes on by itself: from a replica's recent copy, or else empty.
+    #[must_use]
+    pub fn continues_from_recent_copies(&self) -> bool {
+        self.version() >= ClusterVersion::V9
+            && self.restarts_empty()
+            && self.pair().role != pair::Role::Standby
     }
 
     /// Whether a shard whose last copy is lost goes on without its data when the node returns that had it.

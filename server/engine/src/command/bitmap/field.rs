@@ -177,12 +177,15 @@ fn edit(
         admit(cx, len)?;
         reply.array(operations.len());
         let mut string = vec![0; len];
+        let mut written = Vec::new();
         for operation in operations {
             let Some(bytes) = operation.run(&string, reply) else { continue };
-            string[operation.offset / 8..][..bytes.as_ref().len()].copy_from_slice(bytes.as_ref());
+            let range = operation.offset / 8..operation.offset / 8 + bytes.as_ref().len();
+            string[range.clone()].copy_from_slice(bytes.as_ref());
+            written.push(range);
             changed = true;
         }
-        slots.put_string(cx, key, string);
+        slots.put_sparse_string(cx, key, string, written);
     }
     if changed {
         slots.notify(cx, Classes::STRING, "setbit", key);

@@ -1,9 +1,11 @@
 //! How commands read and edit strings, which may be compressed.
 
-use super::{LockedSlots, count_hit, tell_miss};
+use std::ops::Range;
+
+use super::{LockedSlots, RETOLD_MAX, Replacing, count_hit, tell_miss};
 use crate::base::error::CommandError;
 use crate::store::codec::Buffer;
-use crate::store::compression::{Compression, LENGTHS};
+use crate::store::compression::Compression;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Entry, Origin, Plain, Streak};
@@ -11,9 +13,6 @@ use crate::store::meter::Meter;
 use crate::store::slot::{Hashed, Place};
 use crate::store::trace::Action;
 use crate::value::Kind;
-
-/// The zeros at the start of a new string stay out of its effects in steps of this length.
-static PADDING: [u8; 16 * 1024] = [0; 16 * 1024];
 
 /// A string that is in the store, to change it.
 pub(crate) struct StringMut<'s> {
@@ -87,25 +86,34 @@ impl StringMut<'_> {
 }
 
 impl LockedSlots<'_> {
-    /// Stores a string that begins with many zeros as an empty one and an edit. Returns `false` for any other string.
-    ///
-    /// Compressed, it takes almost no memory, so no limit would stop a pipeline of SETBIT that logs a megabyte for each key.
-    pub(super) fn put_padded_string(&mut self, cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> bool {
-        if !LENGTHS.contains(&value.len()) {
-            return false;
+    /// Stores a string that a command has made, whatever was there before, and without a deadline.
+    pub(crate) fn put_string(&mut self, cx: &mut Context<'_>, key: &[u8], value: Vec<u8>) {
+        self.put_edited(cx, key, value, Replacing::Value);
+    }
+
+    /// The same for a key that is not there, and a string that has only zeros outside the ranges.
+    pub(crate) fn put_sparse_string(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: &[u8],
+        value: Vec<u8>,
+        written: impl IntoIterator<Item = Range<usize>>,
+    ) {
+        if value.len() <= RETOLD_MAX {
+            return self.put_string(cx, key, value);
         }
-        let steps =
-            value[..value.len() - 1].chunks(PADDING.len()).take_while(|step| **step == PADDING).count();
-        if steps == 0 {
-            return false;
-        }
-        self.put_string(cx, key, Vec::new());
-        let Ok(Some(mut string)) = self.string_mut(cx, key) else { return false };
-        // Like any new value, it is not hot.
-        string.recompress = string.compression.is_on().then(Streak::default);
-        let offset = steps * PADDING.len();
-        string.write_at(cx, offset, &value[offset..]);
-        true
+        // With its last byte first, a copy is allocated once.
+        let ranges: Vec<_> = std::iter::once(value.len() - 1..value.len()).chain(written).collect();
+        // No copy may show the string before its last range.
+        cx.sink.join();
+        self.put_edited(cx, key, value, Replacing::Sparse(&ranges));
+        cx.sink.part();
+    }
+
+    fn put_edited(&mut self, cx: &mut Context<'_>, key: &[u8], value: Vec<u8>, replacing: Replacing<'_>) {
+        let mut entry = Entry::owned_string(key, value, None);
+        entry.set_origin(Origin::Edited);
+        self.put(cx, self.db, key, entry, replacing);
     }
 
     /// The entry of the string at a key, to read its bytes.

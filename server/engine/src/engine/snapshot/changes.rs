@@ -123,6 +123,7 @@ fn of_several_keys(command: C, args: Args<'_>) -> impl Fn(usize) -> Change<'stat
 pub(super) fn of_record<'a>(record: &record::Change<'a>, mut visit: impl FnMut(&'a [u8], Change<'a>)) {
     let effect = match *record {
         record::Change::Effect(effect) => effect,
+        record::Change::Event(_) => return,
         record::Change::Object { key, .. } => {
             visit(key, Change::Any);
             return;
@@ -147,6 +148,7 @@ pub(super) fn of_record<'a>(record: &record::Change<'a>, mut visit: impl FnMut(&
         Effect::Stream { key, .. } => visit(key, Change::Addition),
         Effect::Delete { key } | Effect::Expire { key } => visit(key, Change::Removal),
         Effect::Set { key, .. }
+        | Effect::Move { key, .. }
         | Effect::SetRange { key, .. }
         | Effect::SetObject { key, .. }
         | Effect::SetModule { key, .. }

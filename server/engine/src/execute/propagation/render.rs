@@ -51,7 +51,10 @@ impl Unit {
             Effect::Reserve { .. } => {}
             Effect::Delete { key } if self.manner.unlink => self.say(db, "UNLINK", None, &[key]),
             Effect::Delete { key } | Effect::Expire { key } => self.say(db, "DEL", None, &[key]),
-            Effect::Rename { key, to } => self.push(db, &[b"RENAME", key, to]),
+            Effect::Move { key, db: other, .. } if other != db => {
+                self.push(db, &[b"MOVE", key, number.format(other).as_bytes()]);
+            }
+            Effect::Rename { key, to } | Effect::Move { key, to, .. } => self.push(db, &[b"RENAME", key, to]),
             Effect::Deadline { key, deadline: None } => self.push(db, &[b"PERSIST", key]),
             Effect::Deadline { key, deadline: Some(at) } => {
                 self.push(db, &[b"PEXPIREAT", key, number.format(at.0).as_bytes()]);

@@ -3,8 +3,9 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::{KIND_BITS, LIBRARY_SLOT, RECORD_MAX, VERSION, WHOLE_MODULE, kind};
+use super::{ANNOUNCED, KIND_BITS, LIBRARY_SLOT, RECORD_MAX, VERSION, WHOLE_MODULE, kind, subkind};
 use crate::base::End;
+use crate::base::notice::Event;
 use crate::format::rdb;
 use crate::store::effect::Effect;
 use crate::store::stamp::Used;
@@ -35,6 +36,25 @@ pub(crate) fn append_used(
         }
         fields(body, effect).flush();
     })
+}
+
+/// Appends the record of a keyspace event.
+pub fn append_event(out: &mut Vec<u8>, db: usize, slot: Slot, event: &Event<'_>) -> Result<(), TooLong> {
+    framed(RECORD_MAX, out, db, slot, |body| {
+        let body = body.of(kind::EXTENDED).byte(subkind::EVENT).bytes(event.key);
+        body.number(event.class.bits().into()).bytes(event.name.as_bytes());
+    })
+}
+
+/// Says in an effect's record that its events follow, so that a replica derives none. One about a whole slot has no events.
+pub fn mark_announced(record: &mut [u8]) {
+    let length_len = record.iter().position(|byte| *byte < 0x80).map_or(record.len(), |last| last + 1);
+    if let Some(head) = record.get_mut(length_len)
+        && let own = *head & ((1 << KIND_BITS) - 1)
+        && !matches!(own, kind::FLUSH_SLOT | kind::SWAP_SLOT)
+    {
+        *head = ANNOUNCED << KIND_BITS | own;
+    }
 }
 
 /// Appends the record of a function library's new code, or of its deletion. Only append logs have these.
@@ -119,6 +139,9 @@ fn fields<'b, 'o>(body: &'b mut Body<'o>, effect: &Effect<'_>) -> &'b mut Body<'
         Effect::Delete { key } => body.of(kind::DELETE).bytes(key),
         Effect::Expire { key } => body.of(kind::EXPIRE).bytes(key),
         Effect::Rename { key, to } => body.of(kind::RENAME).bytes(key).bytes(to),
+        Effect::Move { key, db, to } => {
+            body.of(kind::EXTENDED).byte(subkind::MOVE).bytes(key).count(db).bytes(to)
+        }
         Effect::Deadline { key, deadline } => body.of(kind::DEADLINE).bytes(key).deadline(deadline),
         Effect::HashSet { key, field, value } => body.of(kind::HASH_SET).bytes(key).bytes(field).bytes(value),
         Effect::HashDeadline { key, field, deadline } => {

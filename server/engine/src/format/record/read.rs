@@ -3,8 +3,9 @@
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::slot::Slot;
 
-use super::{KIND_BITS, RECORD_MAX, VERSION, WHOLE_MODULE, kind};
+use super::{ANNOUNCED, KIND_BITS, RECORD_MAX, VERSION, WHOLE_MODULE, kind, subkind};
 use crate::base::End;
+use crate::base::notice::{Classes, Event};
 use crate::store::effect::{Effect, Indexes};
 use crate::store::slot::Place;
 use crate::store::stamp::Used;
@@ -19,7 +20,7 @@ pub enum Malformed {
     #[error("the record has {0} bytes; the limit is {RECORD_MAX}")]
     TooLong(u64),
     /// It is of another version.
-    #[error("unsupported record version {0}; this release reads version {VERSION}")]
+    #[error("unsupported record version {0}; this release reads up to version {ANNOUNCED}")]
     Version(u8),
     /// There is no such kind.
     #[error("unknown record type {0}")]
@@ -47,6 +48,8 @@ pub struct Record<'a> {
     pub slot: Slot,
     /// What changed in it.
     pub change: Change<'a>,
+    /// Its keyspace events follow as records of their own.
+    pub is_announced: bool,
 }
 
 /// What a record says.
@@ -63,6 +66,8 @@ pub enum Change<'a> {
         /// When it expires, if it does.
         deadline: Option<Timestamp>,
     },
+    /// Nothing changes: replicas publish it.
+    Event(Event<'a>),
 }
 
 /// What matters about a record when several threads apply a batch.
@@ -74,6 +79,8 @@ pub(crate) enum Class {
     MayServeReader,
     /// Its work grows with the slot, or with a capacity.
     Slow,
+    /// It changes another slot too.
+    Move,
 }
 
 impl<'a> Change<'a> {
@@ -81,7 +88,7 @@ impl<'a> Change<'a> {
     pub fn key(&self) -> Option<&'a [u8]> {
         match self {
             Self::Effect(effect) => effect.key(),
-            Self::Object { key, .. } => Some(key),
+            Self::Object { key, .. } | Self::Event(Event { key, .. }) => Some(key),
         }
     }
 }
@@ -113,7 +120,22 @@ impl<'a> Record<'a> {
         Ok(header(bytes)?.map(|(_, place, taken)| (place.slot, taken)))
     }
 
-    /// The same with its class and database.
+    /// The other slot that the record changes which the bytes begin with, if it moves a key.
+    #[inline]
+    pub fn destination(bytes: &[u8]) -> Option<Slot> {
+        let (head, ..) = header(bytes).ok()??;
+        if head & kind::EXTENDED == kind::EXTENDED { Record::read_destination(bytes) } else { None }
+    }
+
+    #[cold]
+    fn read_destination(bytes: &[u8]) -> Option<Slot> {
+        let Change::Effect(Effect::Move { to, .. }) = Record::read(bytes).ok()??.0.change else {
+            return None;
+        };
+        Some(Slot::of_key(to))
+    }
+
+    /// Like [`Self::slot_of`], with the record's class and database.
     #[inline]
     pub(crate) fn classify(bytes: &[u8]) -> Result<Option<(Class, Place, usize)>, Malformed> {
         let Some((head, place, taken)) = header(bytes)? else { return Ok(None) };
@@ -121,6 +143,7 @@ impl<'a> Record<'a> {
             kind::GROUP => Class::GroupHeader,
             kind::STREAM | kind::RENAME | kind::SET_OBJECT => Class::MayServeReader,
             kind::SWAP_SLOT | kind::FLUSH_SLOT | kind::RESERVE => Class::Slow,
+            kind::EXTENDED if Record::destination(bytes).is_some() => Class::Move,
             _ => Class::Plain,
         };
         Ok(Some((class, place, taken)))
@@ -205,7 +228,7 @@ impl<'a> Record<'a> {
         {
             return Err(Malformed::OtherSlot(slot));
         }
-        Ok(Self { db, slot, change })
+        Ok(Self { db, slot, change, is_announced: head >> KIND_BITS == ANNOUNCED })
     }
 }
 
@@ -220,7 +243,7 @@ fn header(bytes: &[u8]) -> Result<Option<(u8, Place, usize)>, Malformed> {
         _ => return any_header(bytes),
     };
     if let [head, db @ 0..0x80, low, high, ..] = *body
-        && head >> KIND_BITS == VERSION
+        && matches!(head >> KIND_BITS, VERSION | ANNOUNCED)
         && taken <= bytes.len()
         && let Some(slot) = Slot::new(u16::from_le_bytes([low, high]))
     {
@@ -314,9 +337,31 @@ fn change<'a>(fields: &mut Fields<'a>, kind: u8) -> Result<Change<'a>, Malformed
         kind::STREAM => Effect::Stream { key: key()?, change: fields.stream_change()? },
         kind::SWAP_SLOT => Effect::SwapSlot { with: fields.count("other database")? },
         kind::FLUSH_SLOT => Effect::FlushSlot,
+        kind::EXTENDED => return extended(fields),
         unknown => return Err(Malformed::Kind(unknown)),
     };
     Ok(Change::Effect(effect))
+}
+
+#[cold]
+fn extended<'a>(fields: &mut Fields<'a>) -> Result<Change<'a>, Malformed> {
+    match fields.byte("subkind")? {
+        subkind::MOVE => {
+            let key = fields.bytes("key")?;
+            Ok(Change::Effect(Effect::Move {
+                key,
+                db: fields.count("other database")?,
+                to: fields.bytes("key")?,
+            }))
+        }
+        subkind::EVENT => {
+            let key = fields.bytes("key")?;
+            let class = u32::try_from(fields.number("class")?).map_err(|_| Malformed::Value("class"))?;
+            let name = str::from_utf8(fields.bytes("name")?).map_err(|_| Malformed::Value("name"))?;
+            Ok(Change::Event(Event { class: Classes::from_bits_retain(class), name, key }))
+        }
+        _ => Err(Malformed::Value("subkind")),
+    }
 }
 
 /// The effect that a module record with that subkind holds.
@@ -336,7 +381,7 @@ impl<'a> Fields<'a> {
     /// What every record begins with: its head, its database and its slot.
     pub(super) fn begin(&mut self) -> Result<(u8, usize, Slot), Malformed> {
         let head = self.byte("head")?;
-        if head >> KIND_BITS != VERSION {
+        if !matches!(head >> KIND_BITS, VERSION | ANNOUNCED) {
             return Err(Malformed::Version(head >> KIND_BITS));
         }
         let db = self.count("database")?;

@@ -1,6 +1,6 @@
 //! Rewrites records for a shard whose data clock differs.
 
-use super::{Change, Malformed, Record, append_used};
+use super::{Change, Malformed, Record, append_used, mark_announced};
 use crate::base::time_shift::TimeShift;
 use crate::format::rdb;
 use crate::store::effect::Effect;
@@ -14,6 +14,11 @@ pub fn shift_times(mut records: &[u8], shift: TimeShift) -> Result<Vec<u8>, Malf
         let mut object;
         let effect = match record.change {
             Change::Effect(effect) => effect.shifted(shift),
+            Change::Event(_) => {
+                out.extend_from_slice(&records[..len]);
+                records = &records[len..];
+                continue;
+            }
             Change::Object { key, bytes, deadline } => {
                 let limits = Limits::default();
                 object = rdb::read_object(bytes, &limits).ok_or(Malformed::Value("object"))?;
@@ -22,8 +27,12 @@ pub fn shift_times(mut records: &[u8], shift: TimeShift) -> Result<Vec<u8>, Malf
             }
         };
         let used = Record::history(records).unwrap_or_default();
+        let begin = out.len();
         append_used(&mut out, record.db, record.slot, &effect, used)
             .map_err(|_| Malformed::TooLong(len as u64))?;
+        if record.is_announced {
+            mark_announced(&mut out[begin..]);
+        }
         records = &records[len..];
     }
     Ok(out)

@@ -152,7 +152,9 @@ fn body(record: &[u8]) -> &[u8] {
 
 #[test]
 fn every_kind_is_tried_and_no_other_is_known() {
-    for kind in (0..1 << KIND_BITS).filter(|&kind| kind != super::kind::HISTORY) {
+    for kind in
+        (0..1 << KIND_BITS).filter(|&kind| kind != super::kind::HISTORY && kind != super::kind::EXTENDED)
+    {
         let record = framed(&[VERSION << KIND_BITS | kind, 0, 0, 0]);
         let is_unknown = matches!(Record::read(&record), Err(Malformed::Kind(_)));
         let parts = Parts {
@@ -199,7 +201,7 @@ fn what_is_wrong_is_named() {
     };
     let [low, high] = Slot::of_key(b"k").number().to_le_bytes();
     check(&[], Malformed::CutOff("head"));
-    check(&[0x40], Malformed::Version(2));
+    check(&[0x60], Malformed::Version(3));
     check(&[0x20], Malformed::CutOff("database"));
     check(&[0x20, 0, 0, 0x40], Malformed::Value("slot"));
     check(&[0x23, 0, low, high, 9, b'k'], Malformed::CutOff("key"));
@@ -242,6 +244,7 @@ proptest! {
         let (again, taken) = Record::read(&bytes).expect("it is one").expect("it is whole");
         prop_assert_eq!((again.db, again.slot, taken), (db, slot, record.len()));
         match again.change {
+            Change::Event(event) => prop_assert!(false, "{event:?}"),
             Change::Effect(again) => prop_assert_eq!(format!("{again:?}"), format!("{effect:?}")),
             Change::Object { key, bytes, deadline } => {
                 let object = &rdb::read_object(bytes, &Limits::default()).expect("its own bytes");

@@ -1,13 +1,13 @@
-//! Keyspace events at a replica, derived from the records it applies.
+//! Keyspace events at a replica.
 //!
-//! A record says what became of the data, not which command ran, so an event is named after the simplest command with that
-//! effect: INCR is heard as `set`. In return, events cost the primary nothing and depend only on the replica's settings.
+//! A primary logs its events while a replica wants any. For other records, such as those from before it heard of that, an event is
+//! derived, and named after the simplest command with that effect: INCR is heard as `set`.
 
 use nuthatch_proto::ids::Timestamp;
 
 use crate::base::End;
 use crate::base::notice::Classes;
-use crate::format::record::Change;
+use crate::format::record::{Change, Record};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::value::module::ModuleKind;
@@ -32,13 +32,29 @@ pub(super) struct Events {
 impl Events {
     pub(super) fn publish(
         &mut self,
-        change: &Change<'_>,
+        record: &Record<'_>,
         (before, after): (Option<KeyState>, Option<KeyState>),
         cx: &Context<'_>,
         db: usize,
     ) {
         let publish = |(class, name): Event, key: &[u8]| cx.notify(db, class, name, key);
+        let change = &record.change;
         let Some(key) = change.key() else { return };
+        if let Change::Event(event) = change {
+            return cx.notify(db, event.class, event.name, key);
+        }
+        if let Change::Effect(
+            Effect::HashSet { field, .. }
+            | Effect::HashDeadline { field, .. }
+            | Effect::HashDelete { field, .. }
+            | Effect::HashExpire { field, .. },
+        ) = change
+        {
+            cx.note_field(field);
+        }
+        if record.is_announced {
+            return;
+        }
         if before.is_none() && after.is_some() {
             publish((Classes::NEW, "new"), key);
         }
@@ -46,16 +62,9 @@ impl Events {
             self.last = None;
             return publish((Classes::GENERIC, "restore"), key);
         };
-        let Some(event @ (class, name)) = event(effect) else { return };
+        let Some(event @ (class, name)) = event(effect, db) else { return };
         let is_of_element = !class.intersects(Classes::STRING | Classes::GENERIC | Classes::EXPIRED);
         let is_repeat = self.last.replace(event) == Some(event) && self.last_key == key;
-        if let Effect::HashSet { field, .. }
-        | Effect::HashDeadline { field, .. }
-        | Effect::HashDelete { field, .. }
-        | Effect::HashExpire { field, .. } = effect
-        {
-            cx.note_field(field);
-        }
         if is_repeat && is_of_element && name != "xadd" {
             cx.notify_fields(db, name, key);
         } else {
@@ -74,7 +83,7 @@ impl Events {
     }
 }
 
-fn event(effect: Effect<'_>) -> Option<Event> {
+fn event(effect: Effect<'_>, own_db: usize) -> Option<Event> {
     Some(match effect {
         Effect::Set { .. } => (Classes::STRING, "set"),
         Effect::SetRange { .. } => (Classes::STRING, "setrange"),
@@ -84,7 +93,8 @@ fn event(effect: Effect<'_>) -> Option<Event> {
         Effect::SetObject { .. } | Effect::SetModule { .. } => (Classes::GENERIC, "restore"),
         Effect::Delete { .. } => (Classes::GENERIC, "del"),
         Effect::Expire { .. } => (Classes::EXPIRED, "expired"),
-        Effect::Rename { .. } => (Classes::GENERIC, "rename_from"),
+        Effect::Move { db, .. } if db != own_db => (Classes::GENERIC, "move_from"),
+        Effect::Rename { .. } | Effect::Move { .. } => (Classes::GENERIC, "rename_from"),
         Effect::Deadline { deadline: Some(_), .. } => (Classes::GENERIC, "expire"),
         Effect::Deadline { deadline: None, .. } => (Classes::GENERIC, "persist"),
         Effect::HashSet { .. } => (Classes::HASH, "hset"),

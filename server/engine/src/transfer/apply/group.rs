@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
 
 use super::coming::Coming;
 use super::slot::{Target, swap_locked};
-use super::{Divergence, Unapplied};
+use super::{Applied, Divergence, Unapplied};
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::format::record::{Change, Group, Malformed, Record};
@@ -23,9 +24,12 @@ type Guards<'e> = SmallVec<[Option<Guard<'e>>; 16]>;
 /// With more places, a group takes too long for a thread with other duties.
 const PLACES_AT_ONCE: usize = 1024;
 
-/// The place that a record changes, and the other one if it swaps two.
+/// The place that a record changes, and the other one if it swaps two or moves a key.
 fn places_of(record: &Record<'_>) -> (Place, Option<Place>) {
     let place = Place { db: record.db, slot: record.slot };
+    if let Change::Effect(Effect::Move { db, to, .. }) = record.change {
+        return (place, Some(Place { db, slot: Slot::of_key(to) }));
+    }
     let Change::Effect(Effect::SwapSlot { with }) = record.change else { return (place, None) };
     (place, Some(Place { db: with, ..place }))
 }
@@ -46,6 +50,10 @@ impl Engine {
         while coming.at() < end
             && let Some(record) = coming.next()?
         {
+            if let Change::Effect(Effect::Move { .. }) = record.change {
+                coming.note(self.apply_move(cx, &record, &places, &mut guards))?;
+                continue;
+            }
             let (place, swapped) = places_of(&record);
             let mut guard = guards[index_of(place)].take().expect("every place is locked");
             if let Some(other) = swapped {
@@ -58,7 +66,7 @@ impl Engine {
                 while coming.at() < end
                     && let Some(record) = coming.next()?.filter(|next| places_of(next) == (place, None))
                 {
-                    let applied = target.apply(&record.change);
+                    let applied = target.apply(&record);
                     target.finish(&record, applied, coming)?;
                 }
                 guard = target.into_guard();
@@ -69,6 +77,46 @@ impl Engine {
             self.serve_all_copied(cx, *place, guard);
         }
         Ok(true)
+    }
+
+    /// Applies a move outside any group.
+    pub(super) fn apply_lone_move(&self, cx: &mut Context<'_>, record: &Record<'_>) -> Applied {
+        let (from, to) = places_of(record);
+        let to = to.filter(|to| *to != from).ok_or(Divergence::BadValue)?;
+        if to.db >= self.databases() {
+            return Err(Divergence::NoDatabase(to.db));
+        }
+        let places = [from.min(to), from.max(to)];
+        let mut guards = self.lock_group(&places, None).expect("it has no timeout");
+        self.apply_move(cx, record, &places, &mut guards)?;
+        for (place, guard) in places.into_iter().zip(guards.into_iter().flatten()) {
+            self.serve_all_copied(cx, place, guard);
+        }
+        Ok(())
+    }
+
+    fn apply_move<'e>(
+        &'e self,
+        cx: &mut Context<'_>,
+        record: &Record<'_>,
+        places: &[Place],
+        guards: &mut Guards<'e>,
+    ) -> Applied {
+        let (Change::Effect(Effect::Move { key, to, .. }), (source, Some(destination))) =
+            (record.change, places_of(record))
+        else {
+            return Err(Divergence::BadValue);
+        };
+        let index = places.partition_point(|place| *place < source);
+        let mut target = Target::of(self, cx, source, guards[index].take().expect("every place is locked"));
+        let entry = target.take_out(record, key)?;
+        guards[index] = Some(target.into_guard());
+        let index = places.partition_point(|place| *place < destination);
+        let mut target =
+            Target::of(self, cx, destination, guards[index].take().expect("every place is locked"));
+        target.take_in(record, to, entry)?;
+        guards[index] = Some(target.into_guard());
+        Ok(())
     }
 
     fn places_in(&self, group: Group<'_>, at: usize) -> Result<Places, Unapplied> {
@@ -106,7 +154,6 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
-    use nuthatch_proto::slot::Slot;
     use proptest::prelude::*;
 
     use super::*;

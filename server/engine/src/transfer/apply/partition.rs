@@ -1,6 +1,7 @@
 //! Divides records by slot, so that several threads can apply them.
 //!
-//! A record changes one slot, so any interleaving of the partitions yields the same data. The states in between are no prefix of the
+//! A record changes one slot, so any interleaving of the partitions yields the same data. A move changes two, and merges them all.
+//! The states in between are no prefix of the
 //! log, and groups are not atomic in them: the caller keeps readers out until all partitions are applied.
 
 use super::Unapplied;
@@ -43,7 +44,6 @@ impl<'a> Partitions<'a> {
 
     /// Adds the whole records among these, and returns their length.
     pub fn add(&mut self, records: &'a [u8]) -> Result<usize, Unapplied> {
-        let count = self.parts.len() as u32;
         let mut at = 0;
         while let Some((class, place, len)) =
             Record::classify(&records[at..]).map_err(|why| Unapplied::Malformed { at, why })?
@@ -53,14 +53,23 @@ impl<'a> Partitions<'a> {
             match class {
                 Class::GroupHeader => continue,
                 Class::Slow => self.has_slow_record = true,
+                Class::Move => self.merge(),
                 Class::MayServeReader if self.streams.last() != Some(&place) => self.streams.push(place),
                 Class::MayServeReader | Class::Plain => {}
             }
+            let count = self.parts.len() as u32;
             let part = &mut self.parts[(u32::from(place.slot.number()) % count) as usize];
             part.records.push(record);
             part.cost += 1 + len / BYTES_PER_COST;
         }
         Ok(at)
+    }
+
+    fn merge(&mut self) {
+        for other in self.parts.split_off(1) {
+            self.parts[0].records.extend(other.records);
+            self.parts[0].cost += other.cost;
+        }
     }
 
     /// An estimate of the work, in short records.

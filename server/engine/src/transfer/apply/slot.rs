@@ -9,12 +9,14 @@ use nuthatch_proto::ids::Timestamp;
 
 use super::events::{Events, KeyState};
 use super::{Applied, Divergence};
+use crate::base::notice::Classes;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::engine::snapshot::Snapshot;
 use crate::format::rdb;
-use crate::format::record::Change;
+use crate::format::record::{Change, Record};
 use crate::store::context::Context;
+use crate::store::effect::Effect;
 use crate::store::entry::Entry;
 use crate::store::mark::{Holder, OnBusy};
 use crate::store::slot::{Gate, Hashed, Place, SlotData};
@@ -74,9 +76,10 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     #[inline]
     pub(super) fn with_events(
         &mut self,
-        change: &Change<'_>,
+        record: &Record<'_>,
         apply: impl FnOnce(&mut Self) -> Applied,
     ) -> Applied {
+        let change = &record.change;
         if let Some(snapshot) = &self.snapshot {
             snapshot.preserve_record(self.engine.shared(), self.place, &self.slot, change);
         }
@@ -86,6 +89,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         let slot = self.place.slot;
         self.engine.tell_observer(|observer| match change {
             Change::Object { key, .. } => observer.key_changed_in(self.place.db, slot, key),
+            Change::Event(_) => {}
             Change::Effect(effect) if effect.key().is_none() => observer.slot_changed(slot),
             Change::Effect(effect) => {
                 effect.invalidated_keys().for_each(|key| observer.key_changed_in(self.place.db, slot, key))
@@ -93,7 +97,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         });
         if let Some(before) = before {
             let (states, db) = ((before, self.state(change)), self.place.db);
-            self.events.publish(change, states, self.cx, db);
+            self.events.publish(record, states, self.cx, db);
         }
         Ok(())
     }
@@ -207,6 +211,39 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
         let entry = self.slot.remove(hashed, self.place);
         self.touch(key);
         self.replace(to, entry.map(|entry| entry.renamed(to)));
+        Ok(())
+    }
+
+    /// The first half of a move.
+    pub(super) fn take_out(&mut self, record: &Record<'_>, key: &[u8]) -> Result<Entry, Divergence> {
+        let mut entry = None;
+        self.with_events(record, |target| {
+            let hashed = target.hashed(key);
+            entry = target.slot.remove(hashed, target.place);
+            target.touch(key);
+            Ok(())
+        })?;
+        entry.ok_or(Divergence::NoKey)
+    }
+
+    /// The second half, at the other place.
+    pub(super) fn take_in(&mut self, moved: &Record<'_>, to: &[u8], mut entry: Entry) -> Applied {
+        let Place { db, slot } = self.place;
+        if db != moved.db {
+            // A dictionary stays within its database.
+            entry.decompress();
+        }
+        // Snapshots and indexes hear that the key changes in any way.
+        let arrival =
+            Record { db, slot, change: Change::Effect(Effect::Rename { key: to, to }), is_announced: true };
+        self.with_events(&arrival, |target| {
+            target.replace(to, Some(entry.renamed(to)));
+            Ok(())
+        })?;
+        if !moved.is_announced && !self.is_shut() {
+            self.cx.notify(db, Classes::NEW, "new", to);
+            self.cx.notify(db, Classes::GENERIC, if db == moved.db { "rename_to" } else { "move_to" }, to);
+        }
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 //! slots were copied, and in whatever forms it keeps them.
 
 pub(crate) mod commands;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -101,6 +101,7 @@ impl Large {
         let effect = match *change {
             Change::Effect(effect) => effect,
             Change::Object { .. } => return self.replaced(),
+            Change::Event(_) => return Verdict::Later,
         };
         match effect {
             Effect::Set { .. } | Effect::SetObject { .. } | Effect::SetModule { .. } => self.replaced(),
@@ -113,7 +114,9 @@ impl Large {
             }
             Effect::Deadline { .. } | Effect::Reserve { .. } => Verdict::Later,
             // They are about more than one key, and judged by the walk.
-            Effect::Rename { .. } | Effect::SwapSlot { .. } | Effect::FlushSlot => Verdict::Later,
+            Effect::Rename { .. } | Effect::Move { .. } | Effect::SwapSlot { .. } | Effect::FlushSlot => {
+                Verdict::Later
+            }
             Effect::SetRange { key, offset, bytes } => match self.sent.bytes() {
                 Some(count) if offset < count => {
                     let bytes = &bytes[..bytes.len().min(count - offset)];

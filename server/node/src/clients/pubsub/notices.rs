@@ -29,7 +29,7 @@ impl Pubsub {
 }
 
 impl NoticeSink for Pubsub {
-    fn notify(&self, db: usize, _: Classes, event: &'static str, key: &[u8]) {
+    fn notify(&self, db: usize, _: Classes, event: &str, key: &[u8]) {
         if self.count(Kind::Channel) + self.count(Kind::Pattern) == 0 {
             return;
         }
@@ -44,7 +44,7 @@ impl NoticeSink for Pubsub {
         }
     }
 
-    fn notify_fields(&self, db: usize, event: &'static str, key: &[u8], fields: &[Box<[u8]>]) {
+    fn notify_fields(&self, db: usize, event: &str, key: &[u8], fields: &[Box<[u8]>]) {
         if self.count(Kind::Channel) + self.count(Kind::Pattern) == 0 {
             return;
         }

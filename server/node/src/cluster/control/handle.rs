@@ -29,6 +29,7 @@ use crate::cluster::metadata::presence::ask;
 use crate::cluster::metadata::propose::{GiveError, ProposeError};
 use crate::cluster::metadata::view::ViewGuard;
 use crate::cluster::metadata::{Shared, View, Views, proxy_only};
+use crate::cluster::replication::exchange::Exchange;
 use crate::cluster::replication::switch::{self, SwitchError};
 use crate::cluster::shard::Replication;
 use crate::sys::clock;
@@ -43,12 +44,14 @@ const ATTEMPTS_MAX: usize = 64;
 pub(crate) struct MetadataHandle {
     pub(crate) shared: Arc<Shared>,
     /// Every batch of requests reads the view, and saves an indirection here.
-    views: Arc<Views>,
+    pub(super) views: Arc<Views>,
+    /// Absent for the control plane's own tasks.
+    pub(crate) exchange: Option<Arc<Exchange>>,
 }
 
 impl MetadataHandle {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        Self { shared: Arc::clone(shared), views: Arc::clone(&shared.views) }
+        Self { shared: Arc::clone(shared), views: Arc::clone(&shared.views), exchange: None }
     }
 
     /// Runs work on the control plane's runtime.

@@ -75,6 +75,7 @@ pub(crate) fn cluster_rules(settings: &Settings) -> Rules {
         writes_when_cut_off: settings.replication.writes_when_cut_off || is_broken(Mutation::CutOffWrites),
         restart_empty: settings.replication.restart_empty,
         policy: settings.replication.policy(),
+        is_durability_configured: settings.replication.is_durability_configured,
     }
 }
 

@@ -618,7 +618,8 @@ fn tell_losses(before: &Topology, now: &Topology) {
     let is_news = |shard: &&Shard| {
         shard.is_offline() && before.shard(shard.id).is_some_and(|before| !before.is_offline())
     };
-    for shard in now.shards().iter().filter(is_news) {
+    // A cache goes on by itself, and says how.
+    for shard in now.shards().iter().filter(is_news).filter(|_| !now.continues_from_recent_copies()) {
         tracing::warn!(shard = %shard.id, node = %shard.primary.node, "Shard is offline: all in-sync copies are lost. To use an older copy, run CLUSTER ACCEPT-COPY on its node. \
          To restart it empty, run CLUSTER FORCE-EMPTY \
          <node> (cluster-restart-empty yes does so at future restarts)");

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 
 use nuthatch_cluster::placement::form_single_shard;
-use nuthatch_cluster::topology::{DATABASES, LAYOUT, Layout, Property, Topology, TopologyChange, property};
+use nuthatch_cluster::topology::{
+    ClusterVersion, DATABASES, LAYOUT, Layout, Property, Topology, TopologyChange, property,
+};
 use nuthatch_engine::Engine;
 use tonic::Request;
 
@@ -66,6 +68,7 @@ impl NodeLayout {
             std::process::exit(1);
         }
         let is_sharded = layout == Layout::Sharded;
+        self.effects.keep_slots_apart(is_sharded || topology.version() < ClusterVersion::V9);
         let log_groups = || self.effects.log_groups(!is_sharded || databases > 1);
         if (engine.in_cluster(), engine.usable_databases()) == (is_sharded, databases) {
             return log_groups();

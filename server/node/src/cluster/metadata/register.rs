@@ -90,7 +90,10 @@ async fn is_announced(shared: &Shared) -> bool {
 
 /// Tells a cluster that has not agreed on a durability which one this node was started with, for as long as the process lives.
 pub(crate) async fn share_policy(shared: Arc<Shared>) {
-    let news = |view: &View| TopologyChange::share_policy(&view.topology, shared.views.rules().policy);
+    let news = |view: &View| {
+        let rules = shared.views.rules();
+        TopologyChange::share_policy(&view.topology, rules.policy, rules.is_durability_configured)
+    };
     // One that has only joined does not decide for those that serve.
     let has_data =
         |view: &View| view.topology.shard_of(view.me).is_some_and(|own| view.topology.has_slots(own.id));

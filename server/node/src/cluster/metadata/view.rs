@@ -198,6 +198,7 @@ pub(crate) struct Rules {
     pub restart_empty: bool,
     /// What a write is answered for, unless the cluster has agreed on something else.
     pub policy: Policy,
+    pub is_durability_configured: bool,
 }
 
 pub(crate) struct Views {

@@ -2,8 +2,8 @@
 //!
 //! The thread has a small runtime of its own with tasks that never run at the same time: the loop here, a task for each
 //! conversation with a replica ([`serve`](super::serve)), and one for the link to the primary ([`link`](super::link)). They
-//! share the [`Core`], which is borrowed between two awaits and never across one. Their connections are served here too: to pass
-//! each acknowledgement and each record on to another thread took more than to handle it.
+//! share the [`Core`], which is borrowed between two awaits and never across one. While the thread sleeps, IO threads
+//! borrow it ([`exchange`](super::exchange)).
 //!
 //! The machine is made anew when this node becomes another life, or comes into another shard. What the engine is (the data,
 //! or a copy that only records change) follows its role: the change is made while nobody runs a command, and only then may
@@ -14,11 +14,9 @@
 //! acknowledged, or are in line for it ([`applier`](super::applier)); a copy that a record does not fit ends the process, because nothing of it can be trusted and only a new
 //! life says so to all.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -28,11 +26,13 @@ use bytes::Bytes;
 use nuthatch_cluster::metadata::vote;
 use nuthatch_cluster::replication::durability::Policy;
 use nuthatch_cluster::replication::message::{Fenced, Message, Proposed};
-use nuthatch_cluster::replication::position::History;
 use nuthatch_cluster::replication::timing::{Time, Timings};
-use nuthatch_cluster::replication::{FailoverInput, Input, Member, Outcome, Output, Role, Settings};
+use nuthatch_cluster::replication::{
+    FailoverInput, Input, Member, Outcome, Output, Role, Settings, Standing,
+};
+use nuthatch_cluster::routing::MetadataContact;
 use nuthatch_cluster::topology::{Grant, GroupId, Outcome as Verdict, Shard, TopologyChange};
-use nuthatch_engine::{Context, Engine, NoEffects, Rng, Seat, Stats};
+use nuthatch_engine::{Classes, Context, Engine, NoEffects, Rng, Seat, Stats};
 use nuthatch_proto::ids::{ReplicationOffset, ShardId};
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -42,20 +42,22 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::applier::Applier;
+pub(super) use super::exchange::Shares;
+use super::exchange::{Endpoints, Exchange};
 use super::failover::{self, Failovers};
 use super::link::Link;
 use super::migration::{self, Migrations};
 use super::pace::Pace;
 use super::recovery::{self, Moves, Startup};
+use super::report::report;
 use super::serve::Conversation;
 use super::switch;
 use super::throttle::Throttle;
 use super::ticks::{self, TICK, Ticks};
-use crate::cluster::metadata::Event as MetadataEvent;
 use crate::cluster::metadata::gates::Gates;
 use crate::cluster::metadata::{Shared, View};
 use crate::cluster::shard::reign::Rule;
-use crate::cluster::shard::{Event, ReplicaReport, Report};
+use crate::cluster::shard::{Event, Report};
 use crate::effects::Effects;
 use crate::effects::log::retention::Retention;
 use crate::sys::failpoints::Failpoints;
@@ -68,6 +70,9 @@ const MISSED: Duration = Duration::from_millis(90);
 
 /// How many events are taken before the others have their turn.
 const EVENTS_PER_TURN: usize = 64;
+
+/// How many tasks run before the timers are looked at. Conversations can wake each other for as long as there is a log to send.
+const TASKS_PER_TURN: u32 = 4;
 
 /// Which member a machine is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,9 +101,10 @@ pub(super) struct Core {
     pub(super) startup: Startup,
     pub(super) moves: Moves,
     /// When the primary was last heard, of a replica whose copy is whole.
-    whole_at: Option<u64>,
+    pub(super) whole_at: Option<u64>,
     pub(super) link: Option<Link>,
-    pub(super) conversations: HashMap<Grant, Conversation>,
+    pub(super) conversations: BTreeMap<Grant, Conversation>,
+    pub(super) endpoints: Arc<Endpoints>,
     /// How fast slots are copied in them.
     pub(super) pace: Pace,
     pub(super) retention: Retention,
@@ -112,23 +118,23 @@ pub(super) struct Core {
     /// The metadata leader's part.
     pub(super) failovers: Failovers,
     pub(super) migrations: Migrations,
+    /// Since when this primary has had neither in-sync replicas nor contact with the metadata group.
+    isolated_since: Option<Time>,
     /// The metadata thread must hear that gates may be opened.
-    untold: bool,
+    pub(super) untold: bool,
     /// What the cluster has agreed on for writes.
     pub(super) policy: Policy,
     pub(super) ticks: Ticks,
     /// Ends the wait for a slow tick.
-    pub(super) woken: Rc<Notify>,
+    pub(super) woken: Arc<Notify>,
     /// When the machines are to be told of the time next; none if a tick has just been passed over.
     tick_due: Option<Time>,
     stalls: Detector,
     /// Another thread prepares the engine for a role. The machine gets no view until [`Event::EnginePrepared`].
     pub(super) awaits_engine: bool,
+    /// What an exchange has left for this thread to perform.
     out: Vec<Output>,
 }
-
-/// The tasks' way to it.
-pub(super) type Shares = Rc<RefCell<Core>>;
 
 /// What it works on.
 pub(crate) struct Held {
@@ -136,6 +142,7 @@ pub(crate) struct Held {
     pub(crate) effects: Arc<Effects>,
     /// The metadata thread's, but for slots that are about to leave.
     pub(crate) gates: Arc<Mutex<Gates>>,
+    pub(crate) exchange: Arc<Exchange>,
 }
 
 /// Starts the thread.
@@ -147,8 +154,15 @@ pub(crate) fn start(
 ) -> io::Result<JoinHandle<()>> {
     std::thread::Builder::new().name("nuthatch-copies".to_owned()).spawn(move || {
         timer::align();
+        let lender = Arc::clone(&held.exchange);
+        let owner = Arc::clone(&held.exchange);
         let runtime = Builder::new_current_thread()
-            .on_thread_park(allocator::collect)
+            .event_interval(TASKS_PER_TURN)
+            .on_thread_park(move || {
+                lender.pass_core();
+                allocator::collect();
+            })
+            .on_thread_unpark(move || owner.pass_core())
             .on_thread_stop(allocator::before_thread_exit)
             .enable_all()
             .build_local(LocalOptions::default());
@@ -168,7 +182,8 @@ pub(crate) fn start(
 }
 
 async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>) {
-    let Held { engine, effects, gates } = held;
+    let Held { engine, effects, gates, exchange } = held;
+    let endpoints = Arc::clone(&exchange.endpoints);
     let mut views = shared.views.subscribe();
     let replication = Arc::clone(&shared.replication);
     let core = Core {
@@ -187,25 +202,27 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         moves: Moves::default(),
         whole_at: None,
         link: None,
-        conversations: HashMap::new(),
+        conversations: BTreeMap::new(),
+        endpoints,
         pace: Pace::default(),
         stirred: watch::Sender::new(()),
         records: Default::default(),
         fenced: None,
         failovers: Failovers::default(),
         migrations: Migrations::new(Failpoints::of_environment()),
+        isolated_since: None,
         untold: false,
         policy: Policy::default(),
         ticks: Ticks::default(),
-        woken: Rc::default(),
+        woken: Arc::default(),
         tick_due: None,
         stalls: Detector::new(ThreadKind::Replication),
         awaits_engine: false,
         out: Vec::new(),
         shared,
     };
-    let core = Rc::new(RefCell::new(core));
-    let (mut ticking, woken) = (pin!(sleep(Duration::ZERO)), Rc::clone(&core.borrow().woken));
+    let core = Shares::new(core);
+    let (mut ticking, woken) = (pin!(sleep(Duration::ZERO)), Arc::clone(&core.borrow().woken));
     let mut syncs = effects.disk.subscribe();
     let caught_up = core.borrow().applier.caught_up();
     see(&core);
@@ -214,6 +231,7 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
         let is_loading = matches!(core.borrow().startup, Startup::Loading);
         let awaits_writes = core.borrow().awaits_writes();
         tokio::select! {
+            biased;
             () = &mut ticking => ticking.as_mut().reset(tick(&core)),
             () = woken.notified() => {
                 let due = ticking.deadline().min(Instant::now() + TICK);
@@ -229,7 +247,6 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
                 see(&core);
             }
             _ = syncs.changed() => recovery::note_disk(&core),
-            () = replication.reign.hurried() => {}
             () = caught_up.notified() => core.borrow_mut().acknowledge_applied(),
             // The last files must have every record that was acknowledged.
             () = replication.stopped() => return core.borrow().applier.settle(),
@@ -248,6 +265,8 @@ async fn run(shared: Arc<Shared>, held: Held, mut events: mpsc::Receiver<Event>)
                     is_busy = true;
                 }
             }
+            // IO threads can keep this ready for as long as they write, and timers fire only when the loop yields.
+            () = replication.reign.hurried() => is_busy = true,
         }
         settle(&core);
         if is_busy {
@@ -271,19 +290,16 @@ pub(super) fn step(core: &Shares, input: Input) {
 
 /// Calls the machine and performs its outputs.
 pub(super) fn drive(core: &Shares, step: impl FnOnce(&mut Member, &mut Vec<Output>)) {
-    let mut out = {
-        let core = &mut *core.borrow_mut();
-        let mut out = std::mem::take(&mut core.out);
-        if let Some((_, member)) = &mut core.member {
-            step(member, &mut out);
-        }
-        out
-    };
-    perform(core, &mut out);
-    let core = &mut *core.borrow_mut();
-    core.out = out;
-    if core.member.as_ref().is_some_and(|(_, member)| member.wants_sync()) {
-        core.effects.disk.request_sync();
+    perform_pending(core);
+    core.borrow_mut().step_with(step);
+    perform_pending(core);
+}
+
+fn perform_pending(core: &Shares) {
+    if !core.borrow().out.is_empty() {
+        let mut out = std::mem::take(&mut core.borrow_mut().out);
+        perform(core, &mut out);
+        core.borrow_mut().out = out;
     }
 }
 
@@ -303,12 +319,11 @@ fn perform(core: &Shares, out: &mut Vec<Output>) {
             Output::Clear => core.borrow_mut().clear(),
             Output::Became(role) => core.borrow_mut().become_(role),
             Output::Propose(proposed) => propose(core, proposed),
-            // `publish` tells those who wait, once for all that happened.
             Output::Committed(_) | Output::Released(_) => {}
             Output::Label(label) => core.borrow().store_label(&label),
             Output::Pause => switch::make_way(core),
             Output::Resume => {
-                let core = core.borrow();
+                let core = &mut *core.borrow_mut();
                 // Whoever goes on looks at the lease, and what was promised before the switch counts no more.
                 core.rule();
                 core.go_on();
@@ -327,6 +342,7 @@ fn perform(core: &Shares, out: &mut Vec<Output>) {
 }
 
 fn hear(core: &Shares, event: Event) {
+    perform_pending(core);
     if !matches!(event, Event::Heard(_) | Event::Answered) {
         core.borrow_mut().note_activity();
     }
@@ -382,6 +398,9 @@ pub(super) fn grown(core: &Shares) {
 fn tick(core: &Shares) -> Instant {
     // Whatever was appended is in the machine's log before it looks at the time.
     grown(core);
+    if core.borrow().poll_watched_links() {
+        settle(core);
+    }
     crate::sys::allocator::collect();
     // What came while this thread did something else is heard first, or those who said it would be taken to be silent.
     let (began, due) = (now(), core.borrow_mut().tick_due.take());
@@ -394,6 +413,7 @@ fn tick(core: &Shares) -> Instant {
     {
         let core = &mut *core.borrow_mut();
         core.miss_the_silent();
+        core.note_stalled();
         core.sync_leftovers();
         core.tend_snapshots();
         core.trim_backlog();
@@ -419,6 +439,7 @@ fn tick(core: &Shares) -> Instant {
 
 /// Takes the newest topology in.
 fn see(core: &Shares) {
+    perform_pending(core);
     let view = core.borrow().shared.view();
     if view.leads {
         core.borrow_mut().note_activity();
@@ -495,7 +516,7 @@ fn agree(core: &Shares, view: &View) {
     if before.min_insync != policy.min_insync {
         step(core, Input::MinInsync(policy.min_insync));
     }
-    let core = core.borrow();
+    let core = &mut *core.borrow_mut();
     core.rule();
     core.shared.replication.agreed.send_replace(view.topology.applied());
 }
@@ -509,7 +530,7 @@ fn place_in(view: &View) -> Option<(Place, Shard)> {
 
 /// Has the metadata group decide a change of the in-sync set.
 fn propose(core: &Shares, proposed: Proposed) {
-    let core = core.borrow();
+    let core = &mut *core.borrow_mut();
     // Whoever is about to join has a say in the lease from now on.
     core.rule();
     let Some((place, _)) = &core.member else { return };
@@ -540,93 +561,96 @@ pub(super) fn outcome_of(verdict: Verdict) -> Outcome {
 
 /// Ends a turn in which something happened.
 pub(super) fn settle(core: &Shares) {
-    let is_hurried = {
-        let core = core.borrow();
-        // While each replica is still to confirm what it was sent, who begins to wait goes with the next message.
-        core.is_free() && core.shared.replication.reign.is_hurried()
-    };
-    if is_hurried {
-        grown(core);
+    loop {
+        perform_pending(core);
+        if core.borrow_mut().exchange() {
+            return;
+        }
     }
-    publish(core);
-}
-
-/// Says how things stand: to those who look, to the metadata thread, and last to those who are woken by it.
-fn publish(core: &Shares) {
-    let core = &mut *core.borrow_mut();
-    core.throttle_writers();
-    // First, because whoever is let in goes by it.
-    core.rule();
-    report(core);
-    core.shared.replication.reported.notify_waiters();
-    core.check_rest();
-}
-
-fn report(core: &mut Core) {
-    let replication = &core.shared.replication;
-    let Some((_, member)) = &core.member else { return };
-    let writes_on = core.shared.views.rules().writes_when_cut_off;
-    let writable_until =
-        member.standing().filter(|_| !writes_on).map_or(Time::NEVER, |own| own.writable_until());
-    let ready = match member.standing() {
-        // Who is let in wants to write: that takes the replicas' promises, which come a moment after they hold the log.
-        Some(standing) => standing.serving && now() < writable_until && !core.engine.is_passive(),
-        None => core.engine.is_passive(),
-    };
-    core.untold |= replication.set_ready(ready.then_some(member.shard().epoch)) && ready;
-    if core.untold && core.shared.raft.tell(MetadataEvent::PartTaken).is_ok() {
-        core.untold = false;
-    }
-    let (linked, copying, heard) = match &core.link {
-        Some(link) => (link.is_whole(), link.is_copying(), link.heard()),
-        None => (false, false, 0),
-    };
-    let whole_before = core.whole_at.filter(|_| member.role() == Role::Replica && !copying);
-    // A copy stays whole when its primary is gone, until something is copied anew. It is as old as the first record that waits.
-    core.whole_at = core.applier.applied_until(heard).filter(|_| linked).or(whole_before);
-    let until = match (core.whole_at, core.shared.views.rules().replica_max_lag) {
-        (None, _) => 0,
-        (Some(_), 0) => u64::MAX,
-        (Some(heard), max_lag) => heard.saturating_add(max_lag),
-    };
-    core.align();
-    replication.readable_until.store(until, Ordering::Relaxed);
-    let reports = core.conversations.iter().filter_map(|(grant, conversation)| {
-        let (online, acked, heard) = conversation.standing()?;
-        Some(ReplicaReport {
-            node: grant.node,
-            online,
-            in_sync: member.shard().is_in_sync(*grant),
-            acked,
-            applied: conversation.applied,
-            synced: conversation.synced,
-            heard,
-        })
-    });
-    let mut report = replication.report.lock();
-    let mut replicas = std::mem::take(&mut report.replicas);
-    replicas.clear();
-    replicas.extend(reports);
-    replicas.sort_unstable_by_key(|replica| replica.node);
-    let (role, offset) = (Some(member.role()), core.effects.log.end());
-    let lost = match member.role() {
-        Role::Replica if linked => 0,
-        Role::Replica if report.linked => clock::lease(),
-        Role::Replica => report.lost,
-        Role::Primary => 0,
-    };
-    let has_copy = member.log().history() == Some(History(member.shard().history));
-    let is_serving = member.standing().is_some_and(|standing| standing.serving);
-    *report = Report { role, offset, has_copy, is_serving, linked, copying, heard, lost, replicas };
 }
 
 impl Core {
+    /// Calls the machine, and keeps the outputs that the replication thread has to perform.
+    pub(super) fn step_with(&mut self, step: impl FnOnce(&mut Member, &mut Vec<Output>)) {
+        let Some((_, member)) = &mut self.member else { return };
+        step(member, &mut self.out);
+        // `publish` tells those who wait, once for all that happened.
+        self.out.retain(|output| !matches!(output, Output::Committed(_) | Output::Released(_)));
+        if member.wants_sync() {
+            self.effects.disk.request_sync();
+        }
+    }
+
+    /// Whether outputs wait for the replication thread. The machine gets no input until then.
+    pub(super) fn has_outputs(&self) -> bool {
+        !self.out.is_empty()
+    }
+
+    /// Reads acknowledgements, sends what is waited for, and publishes the result. It runs on any thread, takes no slot's lock and
+    /// never waits. Returns false if it has stopped for outputs.
+    pub(super) fn exchange(&mut self) -> bool {
+        let mut has_news = self.read_links();
+        let reign = &self.shared.replication.reign;
+        if !self.has_outputs() && reign.take_hurry() {
+            let awaits_sending = reign.take_awaits_sending();
+            let (backlog_start, end) = self.effects.log.span();
+            self.step_with(|member, out| member.step(now(), Input::Log { end, backlog_start }, out));
+            if awaits_sending {
+                self.send_at_once(end);
+            }
+            self.ticks.was_hurried = true;
+            has_news = true;
+        }
+        let has_listeners =
+            !self.migrations.is_idle() || !self.conversations.values().all(Conversation::is_streaming);
+        if has_news && has_listeners {
+            self.stirred.send_replace(());
+        }
+        if self.has_outputs() {
+            return false;
+        }
+        self.send_streams();
+        self.publish();
+        true
+    }
+
+    /// Says how things stand: to those who look, to the metadata thread, and last to those who are woken by it.
+    pub(super) fn publish(&mut self) {
+        self.throttle_writers();
+        // First, because whoever is let in goes by it.
+        self.rule();
+        report(self);
+        self.shared.replication.reported.notify_waiters();
+        self.publish_links();
+        self.check_rest();
+    }
+
     pub(super) fn timings(&self) -> Timings {
         self.member.as_ref().map(|(_, member)| *member.timings()).unwrap_or_default()
     }
 
+    /// Until when a primary without in-sync replicas may serve. Nobody fences it, but a cache's other replica takes over once
+    /// the group has declared it failed.
+    fn lone_lease(&mut self) -> Time {
+        let is_alone = self.member.as_ref().is_some_and(|(_, member)| {
+            let shard = member.shard();
+            member.role() == Role::Primary && shard.isr.len() == 1 && !shard.replicas.is_empty()
+        });
+        let is_isolated = is_alone && {
+            let view = self.shared.view();
+            view.topology.continues_from_recent_copies()
+                && self.shared.raft.contact(&view) == MetadataContact::Lost
+        };
+        self.isolated_since = is_isolated.then(|| self.isolated_since.unwrap_or_else(now));
+        self.isolated_since.map_or(Time::NEVER, |since| {
+            let timeout = self.shared.views.rules().node_timeout / 2;
+            since.after(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX))
+        })
+    }
+
     /// Says how this node stands as a primary, to the threads that run commands.
-    fn rule(&self) {
+    fn rule(&mut self) {
+        let lone_until = self.lone_lease();
         let member = self.member.as_ref();
         let rules = self.shared.views.rules();
         let rule = member.and_then(|(place, member)| {
@@ -636,7 +660,12 @@ impl Core {
                 shard: place.shard,
                 history,
                 backlog: BUDGET.backlog_size(rules.backlog).history,
-                standing,
+                standing: Standing {
+                    lease_until: standing.lease_until.min(lone_until),
+                    async_until: standing.async_until.min(lone_until),
+                    ..standing
+                },
+                sent: self.sent_to_readers(),
                 has_replicas,
             })
         });
@@ -711,6 +740,7 @@ impl Core {
             }
             Role::Replica => {
                 self.conversations.clear();
+                self.effects.log.set_event_classes(Classes::empty());
                 self.copied = true;
                 debug_assert!(self.engine.is_passive(), "writes end before a node follows another");
                 // A copy has a log for its own kind, and no stream.
@@ -725,6 +755,7 @@ impl Core {
     fn clear(&mut self) {
         self.applier.settle();
         self.effects.disk.begin_resync();
+        self.shared.replication.freshness.set_acknowledged(ReplicationOffset(0));
         self.effects.log.restart(ReplicationOffset(0));
         self.effects.log.clear_checkpoints();
         if std::mem::take(&mut self.copied) {
@@ -749,7 +780,7 @@ impl Core {
         self.align();
     }
 
-    fn align(&self) {
+    pub(super) fn align(&self) {
         if let Some((place, member)) = &self.member {
             self.shared.replication.alignment.note(place.me, member.shard(), self.applier.is_behind());
             self.advance_freshness();

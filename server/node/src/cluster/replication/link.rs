@@ -13,7 +13,6 @@
 //! Neighbours: `serve` is the other side, `driver` owns the machine.
 
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -129,7 +128,7 @@ impl Link {
                 &hello,
                 borrowed.shared.peers.credentials.presented(),
             );
-            let task = tokio::task::spawn_local(converse(Rc::clone(core), address, greeting, session));
+            let task = tokio::task::spawn_local(converse(core.clone(), address, greeting, session));
             let (out, copying, whole, expects, heard) = (None, None, false, false, 0);
             Self {
                 session,
@@ -458,6 +457,7 @@ impl Core {
         let has_readers = self.shared.replication.has_readers();
         self.applier.set_has_readers(has_readers);
         let has_no_readers = !has_readers;
+        let event_classes = self.shared.pubsub.classes().bits();
         let memory_demand = BUDGET.demand_for_primary();
         if let Some(Link { out: Some(out), received, ahead, .. }) =
             self.link.as_mut().filter(|link| link.session == ack.session)
@@ -470,10 +470,22 @@ impl Core {
                 (Some(offset), Some(applied)) => offset.0.saturating_sub(applied.0),
                 _ => 0,
             };
+            let freshness = &self.shared.replication.freshness;
+            if let Some(offset) = offset.filter(|&offset| unapplied > 0 && offset > freshness.acknowledged())
+            {
+                freshness.set_acknowledged(offset);
+            }
             let ack = wire::ack_out(&Ack { offset, ..*ack });
             let received = Some(*received);
             let frame = leased_frame(Said::Ack(ack), lease_ms);
-            out.say(ReplicaFrame { has_no_readers, memory_demand, received, unapplied, ..frame });
+            out.say(ReplicaFrame {
+                has_no_readers,
+                memory_demand,
+                received,
+                unapplied,
+                event_classes,
+                ..frame
+            });
         }
     }
 
@@ -481,6 +493,7 @@ impl Core {
     pub(super) fn begin_copy(&mut self, session: Session, kind: SyncKind) {
         self.applier.settle();
         self.effects.disk.begin_resync();
+        self.shared.replication.freshness.set_acknowledged(ReplicationOffset(0));
         let log = &self.effects.log;
         let Some(link) = self.link.as_mut().filter(|link| link.session == session) else { return };
         let (wanted, placed) = match kind {
@@ -532,7 +545,16 @@ impl Core {
             let Ok(Some((slot, len))) = Record::slot_of(&records[at..]) else {
                 return Err(Ended::Misfit("malformed record"));
             };
-            if !copying.held[slot.index()] {
+            let is_held = copying.held[slot.index()];
+            // It was logged before this resync began. The next one copies all slots.
+            if Record::destination(&records[at..]).is_some_and(|other| copying.held[other.index()] != is_held)
+            {
+                tracing::info!(
+                    "Resync starts over with all slots: a key has moved between a kept slot and a copied one"
+                );
+                return Err(Ended::Misfit("a key has moved between a kept slot and a copied one"));
+            }
+            if !is_held {
                 rounds.push(records.slice(wanted_from..at));
                 wanted_from = at + len;
             }

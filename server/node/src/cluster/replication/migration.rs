@@ -58,6 +58,9 @@ const BURST: Duration = Duration::from_micros(300);
 /// How much of the log is kept while slots leave, so that they can fall behind for a moment.
 const BACKLOG_MIN: usize = 64 * 1024 * 1024;
 
+/// So many successful handovers end the effect of any number of timeouts.
+const TIMEOUTS_MAX: u32 = 8;
+
 /// What this node has to do with migrations.
 #[derive(Debug, Default)]
 pub(super) struct Migrations {
@@ -79,6 +82,8 @@ pub(super) struct Migrations {
     pub(super) owns_log: bool,
     /// The data came from disk, and has not been swept yet.
     pub(super) from_disk: bool,
+    /// How many handovers from here have timed out, less those that succeeded since.
+    timeouts: u32,
     allowance: Allowance,
     /// What was still to be freed when none came any more.
     leftovers: Option<Debt>,
@@ -111,8 +116,12 @@ impl Migrations {
     /// Ends the decided ones. The connection of an aborted one may be dead or full, so it is closed.
     fn end_outgoing(&mut self, topology: &Topology) {
         for (id, outgoing) in &mut self.outgoing {
-            if topology.migration(*id).is_some_and(|known| known.state == MigrationState::Committed) {
+            let state = topology.migration(*id).map(|known| known.state);
+            if state == Some(MigrationState::Committed) {
                 self.idle.extend(outgoing.connection.take());
+                self.timeouts = self.timeouts.saturating_sub(1);
+            } else if state == Some(MigrationState::Aborted(AbortReason::PauseOverrun)) {
+                self.timeouts = (self.timeouts + 1).min(TIMEOUTS_MAX);
             }
         }
         self.outgoing.retain(|id, _| topology.migration(*id).is_some_and(Migration::is_syncing));

@@ -8,26 +8,34 @@
 //! replica that joins. The log keeps what an in-sync replica lacks. Any other that is stuck falls out of the backlog
 //! (`repl-backlog-size`); then the session ends and it resyncs.
 //!
+//! A conversation that streams is served by any [exchange](Core::exchange). Its task sees to the rest: copies, a full socket, long
+//! runs of frames, and the socket while no IO thread watches it.
+//!
 //! Invariants: frames are whole and in order; one conversation for each life, the newest; the memory of one is bounded by
 //! the backlog and the longest record.
 
 use std::io;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nuthatch_cluster::replication::answer::UNKNOWN;
 use nuthatch_cluster::replication::flow::{Flow, Lag};
 use nuthatch_cluster::replication::message::{Ack, Session, Sync, SyncKind};
-use nuthatch_cluster::topology::Grant;
+use nuthatch_cluster::topology::{ClusterVersion, Grant};
+use nuthatch_engine::Classes;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::rpc::primary_frame::Frame;
 use nuthatch_proto::rpc::replica_frame::Frame as Said;
 use nuthatch_proto::rpc::{CopyEnd, PrimaryFrame, ReplicaFrame, SlotsCopied};
 use nuthatch_proto::slot::Slot;
+use tokio::io::Interest;
 use tokio::task::{AbortHandle, spawn_blocking};
 
 use self::copier::{Batch, Copier, Part};
 use self::queue::{Queue, Ready};
-use super::driver::{Core, Shares, drive, now, settle};
+use super::driver::{Core, Shares, now, settle};
+use super::exchange::Endpoint;
 use super::lease::promised_lease_ms;
 use super::timed_frame::timed_frame;
 use super::wire;
@@ -37,7 +45,7 @@ use crate::sys::clock;
 use crate::sys::memory::BUDGET;
 use crate::sys::workers::WORKERS;
 use crate::telemetry::totals::Total;
-use crate::transport::direct::{Line, Reader};
+use crate::transport::direct::{DetachedLine, Line};
 
 pub(super) mod copier;
 mod queue;
@@ -56,6 +64,12 @@ const BATCH_SHARE: u64 = 256 * 1024;
 /// How many frames are sent in a row before the thread's other tasks run, and share an acknowledgement. Each of those
 /// wakes this thread, which costs as much as to send a frame.
 const FRAMES_PER_TURN: u32 = 6;
+
+/// The same for each link in an exchange, which clients or timers wait for. The link's task sends the rest.
+const FRAMES_PER_EXCHANGE: u32 = 2;
+
+/// How often one exchange reads a link. A sound replica never says so much.
+const READS_MAX: usize = 256;
 
 /// After how many milliseconds in which a replica says nothing, not even that it still takes something large, its conversation is over.
 const SILENCE_MAX: u64 = 10_000;
@@ -82,8 +96,8 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct Conversation {
     session: Session,
-    /// The connection, until it begins.
-    line: Option<Line>,
+    line: DetachedLine,
+    endpoint: Arc<Endpoint>,
     /// How the replica gets what it lacks, until it goes on with that.
     kind: Option<SyncKind>,
     stage: Stage,
@@ -91,6 +105,8 @@ pub(super) struct Conversation {
     lacks: u64,
     /// Up to where it was sent the log.
     cursor: ReplicationOffset,
+    /// Replies wait until the log is sent up to there.
+    awaited: ReplicationOffset,
     ready: Queue,
     pub(super) flow: Flow,
     acked: ReplicationOffset,
@@ -100,6 +116,7 @@ pub(super) struct Conversation {
     heard: u64,
     /// As the replica's last acknowledgement said.
     has_readers: bool,
+    event_classes: Classes,
     task: Option<AbortHandle>,
 }
 
@@ -111,13 +128,16 @@ impl Drop for Conversation {
     }
 }
 
-/// What a conversation has to say next.
-enum Next {
-    Frame(Frame),
+/// What a conversation does when it has no frame to send.
+enum Halt {
     /// What another thread reads next: the log, and about so many bytes of slots.
     Copy(Box<Copier>, u64),
     /// Nothing before something happens.
     Nothing,
+    /// Nothing before the socket has room.
+    Blocked,
+    /// More frames, after the thread's other work.
+    More,
     /// Something, in a moment.
     Soon,
     /// It is over.
@@ -154,9 +174,13 @@ impl Conversation {
             return;
         };
         set(conversation, end);
+        if !conversation.is_streaming() {
+            core.effects.set_resyncing(true);
+        }
         conversation.ready.begin_at(conversation.cursor);
-        if let Some(line) = conversation.line.take() {
-            let task = tokio::task::spawn_local(converse(shares, to, session, line));
+        if conversation.task.is_none() {
+            let task =
+                tokio::task::spawn_local(converse(shares, to, session, Arc::clone(&conversation.endpoint)));
             conversation.task = Some(task.abort_handle());
         }
     }
@@ -191,21 +215,25 @@ impl Conversation {
         Some(Lag { end, needed: needed.0, capacity, has_slots })
     }
 
-    /// Whether the replica has everything, and was heard within so many milliseconds.
-    pub(super) fn is_at_rest(&self, within_ms: u64) -> bool {
-        let is_heard = clock::lease().saturating_sub(self.heard) < within_ms;
-        matches!(self.stage, Stage::Streaming) && self.on_the_way() == 0 && is_heard
+    pub(super) fn is_streaming(&self) -> bool {
+        matches!(self.stage, Stage::Streaming)
     }
 
-    /// Whether the replica is streaming, and no client would see that its records come later.
-    pub(super) fn takes_large_batches(&self) -> bool {
-        matches!(self.stage, Stage::Streaming) && !self.has_readers
+    /// Whether the replica is streaming, and was heard within so many milliseconds.
+    pub(super) fn is_heard(&self, within_ms: u64) -> bool {
+        self.is_streaming() && clock::lease().saturating_sub(self.heard) < within_ms
+    }
+
+    /// Whether it also has everything.
+    pub(super) fn is_at_rest(&self, within_ms: u64) -> bool {
+        self.is_heard(within_ms) && self.on_the_way() == 0
     }
 
     /// Whether the replica is to acknowledge something before it is sent more of a log that ends there.
     fn waits(&self, end: ReplicationOffset, window_max: u64) -> bool {
         let on_the_way = self.on_the_way();
-        self.flow.is_full(on_the_way, window_max) || (on_the_way > 0 && end.0 - self.cursor.0 < FEW)
+        let may_gather = on_the_way > 0 && self.cursor >= self.awaited;
+        self.flow.is_full(on_the_way, window_max) || (may_gather && end.0 - self.cursor.0 < FEW)
     }
 
     /// The replica goes on with what it was told. Greetings that waited for a cut link come all at once and are all answered: only
@@ -251,98 +279,54 @@ impl Conversation {
     }
 }
 
-/// Sends what there is to say and hears what the replica answers, until the conversation is over.
-async fn converse(core: Shares, to: Grant, session: Session, line: Line) {
-    if let Err(error) = talk(&core, to, session, line).await {
-        tracing::debug!(replica = %to.node, %error, "Replication session ended");
-    }
-    let core = &mut *core.borrow_mut();
-    if let Some(conversation) = core.conversations.get_mut(&to).filter(|known| known.session == session) {
-        // This is the task that would be ended.
-        conversation.task = None;
-        core.conversations.remove(&to);
+/// Does for a conversation what an exchange cannot, until it is over.
+async fn converse(core: Shares, to: Grant, session: Session, endpoint: Arc<Endpoint>) {
+    if let Err(error) = talk(&core, to, session, &endpoint).await {
+        core.borrow_mut().end_conversation(to, &error);
     }
 }
 
-async fn talk(core: &Shares, to: Grant, session: Session, mut line: Line) -> io::Result<()> {
-    let Line { reader, writer, .. } = &mut line;
+async fn talk(core: &Shares, to: Grant, session: Session, endpoint: &Endpoint) -> io::Result<()> {
     let mut stirred = core.borrow().stirred.subscribe();
-    let mut sent_in_turn = 0;
+    let mut socket = None;
     loop {
-        let (mut is_idle, mut is_soon) = (false, false);
-        if writer.is_clear() {
-            stirred.mark_unchanged();
-            let next = core.borrow_mut().next(to, session);
-            match next {
-                Next::Frame(frame) => {
-                    Total::ReplicationBytesOut.add(frame.encoded_len() as u64);
-                    core.borrow_mut().note_sent(to, &frame);
-                    sent_in_turn += 1;
-                    let has_more = sent_in_turn < FRAMES_PER_TURN
-                        && matches!(frame, Frame::Append(_))
-                        && core.borrow().continues_batch(to);
-                    writer.put(PrimaryFrame { has_more, ..timed_frame(frame, &core.borrow()) });
-                    if sent_in_turn == FRAMES_PER_TURN {
-                        sent_in_turn = 0;
-                        tokio::task::yield_now().await;
-                    }
-                }
-                Next::Copy(copier, budget) => {
-                    tokio::task::spawn_local(copy(core.clone(), to, session, copier, budget));
-                    is_idle = true;
-                }
-                Next::Nothing => is_idle = true,
-                Next::Soon => is_soon = true,
-                Next::Over => return Ok(()),
+        settle(core);
+        stirred.mark_unchanged();
+        let halt = core.borrow_mut().send_and_publish(to, session);
+        let is_blocked = matches!(halt, Halt::Blocked);
+        let is_soon = matches!(halt, Halt::Soon);
+        let has_more = matches!(halt, Halt::More);
+        match halt {
+            Halt::Copy(copier, budget) => {
+                _ = tokio::task::spawn_local(copy(core.clone(), to, session, copier, budget))
             }
+            Halt::Over => return Ok(()),
+            Halt::Nothing | Halt::Blocked | Halt::More | Halt::Soon => {}
         }
-        if is_idle {
-            sent_in_turn = 0;
+        if endpoint.is_watched() && !is_blocked {
+            socket = None;
+        } else if socket.is_none() {
+            socket = Some(endpoint.register(Interest::READABLE | Interest::WRITABLE)?);
         }
+        let interest = if is_blocked { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
         tokio::select! {
             biased;
-            said = reader.next() => match said? {
-                Some(said) => hear(core, to, session, said, reader)?,
-                None => return Ok(()),
-            },
-            written = writer.flush(), if !is_idle && !is_soon => written?,
+            Some(ready) = async { Some(socket.as_ref()?.ready(interest).await) } => {
+                let mut ready = ready?;
+                if ready.ready().is_readable() || ready.ready().is_read_closed() {
+                    endpoint.set_readable();
+                }
+                ready.clear_ready();
+            }
+            () = async {}, if has_more => {}
             // It ends with this task.
-            _ = stirred.changed(), if is_idle => {}
+            _ = stirred.changed(), if !has_more => {}
+            () = endpoint.unwatched.notified() => {}
             () = async { tokio::time::sleep(PAUSE).await }, if is_soon => {}
         }
+        // A socket that has ended is ready for ever, and its conversation may have been ended by this very task.
+        if has_more { tokio::task::yield_now().await } else { tokio::task::coop::consume_budget().await }
     }
-}
-
-/// Takes what the replica has said, and what has come with it.
-fn hear(core: &Shares, to: Grant, session: Session, said: ReplicaFrame, more: &mut Reader) -> io::Result<()> {
-    let unsound = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-    let mut next = Some(said);
-    while let Some(said) = next {
-        let lease_ms = promised_lease_ms(&said);
-        match said.frame {
-            Some(Said::Ack(ack)) => {
-                let ack = wire::ack(ack).map_err(unsound)?;
-                if (ack.member, ack.session) != (to, session) {
-                    return Err(io::Error::other("the message names a different replica"));
-                }
-                if said.memory_demand > 0 {
-                    BUDGET.note_replica_demand(said.memory_demand, clock::since_epoch());
-                }
-                core.borrow_mut().note_ack(&ack, !said.has_no_readers, said.received, said.unapplied);
-                drive(core, |member, out| member.step_ack(now(), ack, lease_ms, out));
-            }
-            Some(Said::Slots(request)) => {
-                let slots = wire::slots(&request).map_err(unsound)?;
-                core.borrow_mut().want(to, session, slots);
-            }
-            Some(Said::Hello(_)) | None => {
-                return Err(io::Error::other("unexpected message after the handshake"));
-            }
-        }
-        next = more.take()?;
-    }
-    settle(core);
-    Ok(())
 }
 
 /// Reads the next batch beside the thread that replicates, which must wait for no slot's lock.
@@ -375,13 +359,16 @@ impl Core {
         if self.conversations.get(&with).is_some_and(|known| known.session >= session) {
             return;
         }
+        let Ok(line) = line.detach() else { return };
         let conversation = Conversation {
             session,
-            line: Some(line),
+            endpoint: Arc::new(Endpoint::new(Arc::clone(line.socket()))),
+            line,
             kind: None,
             stage: Stage::Greeted,
             lacks: 0,
             cursor: ReplicationOffset(0),
+            awaited: ReplicationOffset(0),
             ready: Queue::default(),
             flow: Flow::new(now()),
             acked: ReplicationOffset(0),
@@ -389,15 +376,191 @@ impl Core {
             synced: None,
             heard: clock::lease(),
             has_readers: true,
+            event_classes: Classes::empty(),
             task: None,
         };
         self.conversations.insert(with, conversation);
     }
 
-    /// Whether some replica would be sent the next change at once.
-    pub(super) fn is_free(&self) -> bool {
-        let waits = |known: &Conversation| matches!(known.stage, Stage::Streaming) && known.on_the_way() > 0;
-        self.conversations.is_empty() || !self.conversations.values().all(waits)
+    /// The replica that follows that one, for a loop that may end conversations.
+    fn replica_after(&self, last: Option<Grant>) -> Option<Grant> {
+        let from = last.map_or(Bound::Unbounded, Bound::Excluded);
+        self.conversations.range((from, Bound::Unbounded)).next().map(|(grant, _)| *grant)
+    }
+
+    fn end_conversation(&mut self, with: Grant, error: &io::Error) {
+        tracing::debug!(replica = %with.node, %error, "Replication session ended");
+        self.conversations.remove(&with);
+    }
+
+    /// Has the next exchange read the links that IO threads watch, because those may be busy. Returns whether there are any.
+    pub(super) fn poll_watched_links(&self) -> bool {
+        let mut has_any = false;
+        for conversation in self.conversations.values().filter(|known| known.endpoint.is_watched()) {
+            conversation.endpoint.set_readable();
+            has_any = true;
+        }
+        has_any
+    }
+
+    /// Tells the IO threads which links they may watch, and whether slots are being copied.
+    pub(super) fn publish_links(&self) {
+        self.effects.set_resyncing(!self.conversations.values().all(Conversation::is_streaming));
+        let streaming =
+            || self.conversations.values().filter(|known| known.is_streaming()).map(|known| &known.endpoint);
+        if !streaming().map(Arc::as_ptr).eq(self.endpoints.load().iter().map(Arc::as_ptr)) {
+            self.endpoints.store(Arc::new(streaming().cloned().collect()));
+        }
+    }
+
+    /// Takes what the replicas have said, until the machine has outputs. Returns whether a link was read.
+    pub(super) fn read_links(&mut self) -> bool {
+        let mut has_read = false;
+        let mut last = None;
+        while let Some(from) = self.replica_after(last) {
+            last = Some(from);
+            let conversation = &self.conversations[&from];
+            if conversation.task.is_some() && conversation.endpoint.take_readable() {
+                has_read = true;
+                if let Err(error) = self.read_link(from) {
+                    self.end_conversation(from, &error);
+                }
+            }
+        }
+        has_read
+    }
+
+    fn read_link(&mut self, from: Grant) -> io::Result<()> {
+        let mut reads_left = READS_MAX;
+        loop {
+            let must_stop = self.has_outputs();
+            let Some(conversation) = self.conversations.get_mut(&from) else { return Ok(()) };
+            if must_stop {
+                conversation.endpoint.set_readable();
+                return Ok(());
+            }
+            if let Some(said) = conversation.line.take()? {
+                let session = conversation.session;
+                self.hear(from, session, said)?;
+            } else if reads_left == 0 {
+                return Ok(());
+            } else {
+                reads_left = if conversation.line.fill()? { reads_left - 1 } else { 0 };
+            }
+        }
+    }
+
+    fn hear(&mut self, from: Grant, session: Session, said: ReplicaFrame) -> io::Result<()> {
+        let unsound = |what| io::Error::new(io::ErrorKind::InvalidData, what);
+        let lease_ms = promised_lease_ms(&said);
+        match said.frame {
+            Some(Said::Ack(ack)) => {
+                let ack = wire::ack(ack).map_err(unsound)?;
+                if (ack.member, ack.session) != (from, session) {
+                    return Err(io::Error::other("the message names a different replica"));
+                }
+                if said.memory_demand > 0 {
+                    BUDGET.note_replica_demand(said.memory_demand, clock::since_epoch());
+                }
+                self.note_ack(&ack, !said.has_no_readers, said.received, said.unapplied);
+                self.note_event_classes(from, Classes::from_bits_truncate(said.event_classes));
+                self.step_with(|member, out| member.step_ack(now(), ack, lease_ms, out));
+            }
+            Some(Said::Slots(request)) => self.want(from, session, wire::slots(&request).map_err(unsound)?),
+            Some(Said::Hello(_)) | None => {
+                return Err(io::Error::other("unexpected message after the handshake"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the log up to there go to the replicas with readers, without waiting for an acknowledgement.
+    pub(super) fn send_at_once(&mut self, end: ReplicationOffset) {
+        for conversation in self.conversations.values_mut().filter(|known| known.has_readers) {
+            conversation.awaited = end;
+        }
+    }
+
+    /// Up to where the log was written to all links that have readers and room.
+    pub(super) fn sent_to_readers(&self) -> ReplicationOffset {
+        let has_room = |known: &Conversation| {
+            !known.line.is_blocked() && !known.flow.is_full(known.on_the_way(), self.window_max())
+        };
+        let links = self
+            .conversations
+            .values()
+            .filter(|known| known.is_streaming() && known.has_readers && has_room(known));
+        links.map(|known| known.ready.sent_to()).min().unwrap_or(UNKNOWN)
+    }
+
+    /// Sends what the streaming links have room for, and leaves the rest to their tasks.
+    pub(super) fn send_streams(&mut self) {
+        let mut last = None;
+        while let Some(to) = self.replica_after(last) {
+            last = Some(to);
+            let conversation = &self.conversations[&to];
+            if conversation.is_streaming()
+                && !conversation.line.is_blocked()
+                && !matches!(self.send(to, conversation.session, FRAMES_PER_EXCHANGE), Halt::Nothing)
+            {
+                self.stirred.send_replace(());
+            }
+        }
+    }
+
+    fn send_and_publish(&mut self, to: Grant, session: Session) -> Halt {
+        let sent = self.sent_to_readers();
+        let halt = self.send(to, session, FRAMES_PER_TURN);
+        if self.sent_to_readers() != sent {
+            self.publish();
+        }
+        halt
+    }
+
+    /// Sends up to so many frames. A conversation that is over is ended.
+    fn send(&mut self, to: Grant, session: Session, frames: u32) -> Halt {
+        if self.conversations.get(&to).is_none_or(|known| known.session != session) {
+            return Halt::Over;
+        }
+        let sent = self.send_frames(to, frames);
+        match &sent {
+            Ok(Halt::Over) => _ = self.conversations.remove(&to),
+            Ok(_) => {}
+            Err(error) => self.end_conversation(to, error),
+        }
+        sent.unwrap_or(Halt::Over)
+    }
+
+    fn send_frames(&mut self, to: Grant, frames: u32) -> io::Result<Halt> {
+        if let Some(conversation) = self.conversations.get_mut(&to).filter(|known| known.line.is_blocked()) {
+            conversation.line.flush()?;
+        }
+        for left in (0..frames).rev() {
+            if self.conversations[&to].line.is_blocked() {
+                return Ok(Halt::Blocked);
+            }
+            let frame = match self.next(to) {
+                Ok(frame) => frame,
+                Err(halt) => return Ok(halt),
+            };
+            Total::ReplicationBytesOut.add(frame.encoded_len() as u64);
+            self.note_sent(to, &frame);
+            let has_more = left > 0 && matches!(frame, Frame::Append(_)) && self.continues_batch(to);
+            let frame = PrimaryFrame { has_more, ..timed_frame(frame, self) };
+            if let Some(conversation) = self.conversations.get_mut(&to) {
+                conversation.line.send(frame)?;
+            }
+        }
+        Ok(Halt::More)
+    }
+
+    /// Tells the machine which replicas answer, but take no records. With `appendfsync always`, they may be waiting for their disks.
+    pub(super) fn note_stalled(&mut self) {
+        let Some((_, member)) = &mut self.member else { return };
+        for (replica, conversation) in &self.conversations {
+            let is_stalled = conversation.flow.is_stalled(member.timings()) && !self.effects.disk.is_strict();
+            member.set_stalled(*replica, is_stalled);
+        }
     }
 
     /// Ends conversations with those who are gone without a word, or stand still.
@@ -453,9 +616,23 @@ impl Core {
                 let sent = conversation.ready.sent_to();
                 let unacked = ack.offset.map_or(0, |_| sent.0.saturating_sub(conversation.acked.0));
                 conversation.flow.note_received(now(), received, unacked, &timings);
+                conversation.flow.note_acked(now(), sent.0 - unacked, sent.0);
             }
-            self.stirred.send_replace(());
         }
+    }
+
+    /// Has the log carry the keyspace events that any replica publishes. Those of expiry alone have the same names when derived.
+    fn note_event_classes(&mut self, of: Grant, classes: Classes) {
+        if let Some(conversation) = self.conversations.get_mut(&of) {
+            conversation.event_classes = classes;
+        }
+        let wanted: Classes = self.conversations.values().map(|known| known.event_classes).collect();
+        let needs_names = wanted.intersects(Classes::NAMED_BY_COMMAND);
+        let may_log = needs_names && self.shared.view().topology.version() >= ClusterVersion::V9;
+        // A replica's next classes are most likely this node's own.
+        let logged = (wanted | self.shared.pubsub.classes())
+            & (Classes::NAMED_BY_COMMAND | Classes::EXPIRED | Classes::NEW);
+        self.effects.log.set_event_classes(if may_log { logged } else { Classes::empty() });
     }
 
     /// The replica has said which slots it wants.
@@ -489,28 +666,26 @@ impl Core {
     }
 
     /// The replica may have to queue a whole window, so a small node gets a small one.
-    fn window_max(&self) -> u64 {
+    pub(super) fn window_max(&self) -> u64 {
         (self.backlog_size().history as u64).max(BUDGET.history_min())
     }
 
-    /// Whether more records follow at once, and no client gains from an acknowledgement before them.
+    /// Whether more records follow at once, so that one acknowledgement can serve for both.
     fn continues_batch(&self, to: Grant) -> bool {
         let (Some((_, member)), Some(conversation)) = (&self.member, self.conversations.get(&to)) else {
             return false;
         };
         let end = member.log().end();
-        conversation.cursor < end
-            && conversation.takes_large_batches()
+        conversation.is_streaming()
+            && conversation.cursor < end
             && !conversation.waits(end, self.window_max())
-            && !self.shared.replication.reign.has_waiters()
     }
 
-    fn next(&mut self, to: Grant, session: Session) -> Next {
+    fn next(&mut self, to: Grant) -> Result<Frame, Halt> {
         let window_max = self.window_max();
-        let Some((_, member)) = &self.member else { return Next::Over };
-        let Some(conversation) = self.conversations.get_mut(&to).filter(|known| known.session == session)
-        else {
-            return Next::Over;
+        let Some((_, member)) = &self.member else { return Err(Halt::Over) };
+        let Some(conversation) = self.conversations.get_mut(&to) else {
+            return Err(Halt::Over);
         };
         // What the machine has not heard of could not be acknowledged to it.
         let end = member.log().end();
@@ -524,15 +699,15 @@ impl Core {
             return self.frame_of(to, ready);
         }
         match conversation.stage {
-            Stage::Greeted | Stage::Asking | Stage::Emptying(_) => Next::Nothing,
-            Stage::Copying(_) if conversation.flow.is_full(0, window_max) => Next::Nothing,
+            Stage::Greeted | Stage::Asking | Stage::Emptying(_) => Err(Halt::Nothing),
+            Stage::Copying(_) if conversation.flow.is_full(0, window_max) => Err(Halt::Nothing),
             Stage::Copying(_) => self.copy_some(to),
-            Stage::Streaming if !has_records => Next::Nothing,
+            Stage::Streaming if !has_records => Err(Halt::Nothing),
             Stage::Streaming => match self.effects.log.read(conversation.cursor) {
                 Found::End => self.ready_frame(to),
                 Found::Gone => {
                     tracing::warn!(replica = %to.node, "Replica fell behind repl-backlog-size and needs a full resync");
-                    Next::Over
+                    Err(Halt::Over)
                 }
                 Found::Records(records) => {
                     conversation.append(records, end);
@@ -543,15 +718,15 @@ impl Core {
     }
 
     /// What is ready.
-    fn ready_frame(&mut self, to: Grant) -> Next {
+    fn ready_frame(&mut self, to: Grant) -> Result<Frame, Halt> {
         let ready = self.conversations.get_mut(&to).and_then(|conversation| conversation.ready.pop());
-        ready.map_or(Next::Nothing, |ready| self.frame_of(to, ready))
+        ready.map_or(Err(Halt::Nothing), |ready| self.frame_of(to, ready))
     }
 
     /// The frame for that. What it says of the primary is so now, and not when it was made ready.
-    fn frame_of(&self, to: Grant, ready: Ready) -> Next {
+    fn frame_of(&self, to: Grant, ready: Ready) -> Result<Frame, Halt> {
         let (start, end, records) = match ready {
-            Ready::Frame(frame) => return Next::Frame(frame),
+            Ready::Frame(frame) => return Ok(frame),
             Ready::Append { start, end, records } => (start, end, records),
         };
         let header =
@@ -559,27 +734,27 @@ impl Core {
                 member.header(now(), to, conversation.session, start, end)
             });
         let (time, emptied) = (self.effects.clock.now(), self.shared.replication.alignment.emptied());
-        let append = |header| Next::Frame(Frame::Append(wire::append_out(&header, records, time, emptied)));
-        header.map_or(Next::Over, append)
+        let append = |header| Ok(Frame::Append(wire::append_out(&header, records, time, emptied)));
+        header.map_or(Err(Halt::Over), append)
     }
 
     /// Has the next batch read, or ends the copy.
-    fn copy_some(&mut self, to: Grant) -> Next {
-        let Some(conversation) = self.conversations.get_mut(&to) else { return Next::Over };
-        let Stage::Copying(copier) = &mut conversation.stage else { return Next::Nothing };
+    fn copy_some(&mut self, to: Grant) -> Result<Frame, Halt> {
+        let Some(conversation) = self.conversations.get_mut(&to) else { return Err(Halt::Over) };
+        let Stage::Copying(copier) = &mut conversation.stage else { return Err(Halt::Nothing) };
         if copier.as_ref().is_some_and(|copier| copier.is_done()) {
             conversation.stage = Stage::Streaming;
-            return Next::Frame(Frame::End(CopyEnd { end: conversation.cursor.0 }));
+            return Ok(Frame::End(CopyEnd { end: conversation.cursor.0 }));
         }
         let budget = match (self.pace.pauses(clock::monotonic()), self.shared.views.rules().copy_max_rate) {
             (true, _) if conversation.cursor >= self.effects.log.appended() => {
                 conversation.flow.note_unused(BATCH_SHARE);
-                return Next::Soon;
+                return Err(Halt::Soon);
             }
             // The log goes on meanwhile, and must not leave the replica behind.
             (true, _) => 0,
             (false, rate) => rate.map_or(BATCH, |rate| rate.get().div_ceil(BATCHES_PER_SECOND).min(BATCH)),
         };
-        copier.take().map_or(Next::Nothing, |copier| Next::Copy(copier, budget))
+        copier.take().map_or(Err(Halt::Nothing), |copier| Err(Halt::Copy(copier, budget)))
     }
 }

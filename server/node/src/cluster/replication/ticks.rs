@@ -13,19 +13,13 @@ use tokio::time::Instant;
 
 use super::driver::{Core, now};
 use super::link::Link;
-use super::serve::Conversation;
 use crate::sys::timer::{self, GRID};
 
 pub(super) const TICK: Duration = Duration::from_millis(10);
 
-/// How long changes gather on their way to replicas while nobody waits for them: few large messages cost less than many
-/// small ones. The first change after a pause goes at once.
-const GATHER: Duration = Duration::from_millis(8);
-
-/// While no replica has readers, changes gather until there are about [`BATCH_BYTES`], for at most this long. Each batch
-/// costs three wakeups, which is as much as the primary needs to send about 300 kB.
-const GATHER_MAX: Duration = Duration::from_millis(24);
-const BATCH_BYTES: u64 = 1024 * 1024;
+/// How long changes gather on their way to replicas while nobody waits for them: each message costs three wakeups, which is as much
+/// as the primary needs to send about 300 kB. The first change after a pause goes at once.
+const GATHER: Duration = Duration::from_millis(24);
 
 /// The tick at rest of a node that sends no pings.
 const SLOW_TICK: Duration = GRID.saturating_mul(4);
@@ -56,6 +50,8 @@ pub(super) struct Ticks {
     pub(super) pinged: Option<Instant>,
     /// Where the log ended at the last tick.
     log_end: ReplicationOffset,
+    /// Since then, the log was sent for somebody who waited.
+    pub(super) was_hurried: bool,
     grace_until: Time,
 }
 
@@ -72,13 +68,6 @@ impl Ticks {
             Wait::Batch(_) | Wait::Tick => return false,
         };
         true
-    }
-
-    /// How long to gather a large batch, given the `bytes` that were written during the last wait.
-    fn large_batch(&self, bytes: u64) -> Duration {
-        let last = if let Wait::Batch(length) = self.wait { length } else { GATHER };
-        let micros = last.as_micros() as u64 * BATCH_BYTES / bytes.max(1);
-        Duration::from_micros(micros).clamp(GATHER, GATHER_MAX)
     }
 
     /// The thread has not run for a while. Repeated stalls must not prevent a failover, so they do not extend the grace.
@@ -128,6 +117,7 @@ impl Core {
         self.member.as_ref().is_some_and(|(_, member)| is_waiting(member) || member.wants_sync())
             || !self.migrations.is_idle()
             || self.applier.is_behind()
+            || self.throttle.is_delaying()
     }
 
     /// Whether a write is to cause a tick at once.
@@ -150,12 +140,22 @@ impl Core {
         let is_healthy = now.since(self.ticks.active) >= REST_AFTER_MS
             && silence_ms < timings.suspect_ms / 2
             && !self.has_work();
+        let was_hurried = std::mem::take(&mut self.ticks.was_hurried);
+        let ping = next_ping(self.ticks.pinged.unwrap_or(instant), timings.ping_ms);
         if written > 0 {
             // A standby cluster is sent only what the replicas have acknowledged.
-            let may_be_large = is_healthy
+            let may_gather = is_healthy
                 && !self.effects.is_paired()
-                && self.conversations.values().all(Conversation::takes_large_batches);
-            let length = if may_be_large { self.ticks.large_batch(written) } else { GATHER };
+                && self
+                    .conversations
+                    .values()
+                    .all(|conversation| conversation.is_heard(timings.shrink_ms / 2));
+            let length = match (may_gather, was_hurried) {
+                // The writers send their own records.
+                (true, true) => ping.saturating_duration_since(instant).max(TICK),
+                (true, false) => GATHER,
+                (false, _) => TICK,
+            };
             self.ticks.wait = Wait::Batch(length);
             return instant + length;
         }
@@ -170,7 +170,6 @@ impl Core {
             return timer::next(SLOW_TICK)
                 .min(instant + Duration::from_millis(timings.suspect_ms - silence_ms));
         }
-        let ping = next_ping(self.ticks.pinged.unwrap_or(instant), timings.ping_ms);
         if ping > instant { ping } else { instant + TICK }
     }
 }
@@ -195,26 +194,10 @@ mod tests {
     }
 
     #[test]
-    fn a_large_batch_gathers_for_less_time_the_more_is_written() {
-        let settled_ms = |bytes_per_ms: u64| {
-            let (mut ticks, mut length) = (Ticks::default(), GATHER);
-            for _ in 0..3 {
-                length = ticks.large_batch(bytes_per_ms * length.as_millis() as u64);
-                ticks.wait = Wait::Batch(length);
-            }
-            length.as_millis()
-        };
-        assert_eq!([1, 32 << 10, 64 << 10, 128 << 10, 1 << 30].map(settled_ms), [24, 24, 16, 8, 8]);
-    }
-
-    #[test]
     fn an_event_shortens_a_long_wait_once() {
-        for (wait, is_long) in [
-            (Wait::Rest, true),
-            (Wait::Batch(GATHER_MAX), true),
-            (Wait::Batch(GATHER), false),
-            (Wait::Tick, false),
-        ] {
+        for (wait, is_long) in
+            [(Wait::Rest, true), (Wait::Batch(GATHER), true), (Wait::Batch(TICK), false), (Wait::Tick, false)]
+        {
             let mut ticks = Ticks { wait, ..Ticks::default() };
             assert_eq!([ticks.shorten_wait(), ticks.shorten_wait()], [is_long, false], "{wait:?}");
         }

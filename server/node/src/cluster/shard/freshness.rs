@@ -27,7 +27,9 @@ pub(crate) struct Freshness {
     time: AtomicU64,
     /// Its topology. Written before the time and read after it.
     index: AtomicU64,
-    /// Wakes the reads that wait for a token.
+    /// Where the records end that the replica has acknowledged before it applied them.
+    acknowledged: AtomicU64,
+    /// Wakes the reads that wait for records.
     pub(crate) advanced: Notify,
 }
 
@@ -51,6 +53,16 @@ impl Freshness {
         let time = self.time.load(Acquire);
         // The clock rounds down.
         (time > 0 && self.index.load(Acquire) <= index.0).then(|| clock::lease().saturating_sub(time) + 1)
+    }
+
+    #[inline]
+    pub(crate) fn acknowledged(&self) -> ReplicationOffset {
+        ReplicationOffset(self.acknowledged.load(Acquire))
+    }
+
+    /// Call it before that acknowledgement is sent, and with 0 before the log is cut.
+    pub(in crate::cluster) fn set_acknowledged(&self, offset: ReplicationOffset) {
+        self.acknowledged.store(offset.0, Release);
     }
 
     /// Call it before the data changes under the new label.

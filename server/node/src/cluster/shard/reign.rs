@@ -1,6 +1,6 @@
 //! How this node's reign over its shard stands, for the threads that run commands: they look, and are woken when they wait.
 //!
-//! The thread that replicates publishes it after what it did together ([`Reign::publish`]). A thread that holds replies back
+//! Whoever has stepped the machine publishes it afterwards ([`Reign::publish`]). A thread that holds replies back
 //! says up to where the log must be confirmed ([`Bell`]), and is woken once when it is, however many connections wait.
 //!
 //! A reign is one epoch of one primary that has replicas; its number is odd, and even between two of them. So offsets of one
@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::floors::{Floors, Report};
+use super::pacing::Pacing;
 use crate::sys::clock;
 use crate::sys::mutation::is_broken;
 
@@ -35,6 +36,7 @@ const NOTHING: u64 = u64::MAX;
 struct Confirmed {
     commit: AtomicU64,
     released: AtomicU64,
+    sent: AtomicU64,
 }
 
 /// See the module.
@@ -46,32 +48,28 @@ pub(crate) struct Reign {
     handed_over: AtomicU64,
     /// Until when reads are good, by the lease clock.
     lease_until: AtomicU64,
-    /// The same for connections that are `async`: always, if they are to be served all the same.
+    /// Until when `async` writes need no acknowledgement.
     async_until: AtomicU64,
+    /// `async` connections are served without a lease.
+    serves_on: AtomicBool,
     /// `insync` is what the cluster has for its connections.
     insync: AtomicBool,
     /// Too few members are in sync for `insync` writes.
     is_short: AtomicBool,
-    /// The primary takes no `async` writes, because too much of its log is unconfirmed for too long.
-    takes_none: AtomicBool,
-    /// Replicas in sync do not keep up.
-    is_outrun: AtomicBool,
-    /// Writes wait before they run while the log ends beyond this offset.
-    write_limit: AtomicU64,
-    /// The same without regard to joining replicas.
-    in_sync_limit: AtomicU64,
     /// Its lease has been over for too long.
     is_cut_off: AtomicBool,
     confirmed: Confirmed,
     /// How often all who wait had to look, whatever they wait for.
     alarms: AtomicU64,
-    /// Somebody has begun to wait for replicas since the thread that replicates last looked. It need not be told twice, and not
-    /// at all while it could do nothing.
+    /// Somebody has begun to wait for replicas since the machine last heard where the log ends.
     hurried: AtomicBool,
+    /// One of those waits only for its records to be sent, so they must not wait for an acknowledgement.
+    awaits_sending: AtomicBool,
     haste: Notify,
     bells: Mutex<Vec<Arc<Bell>>>,
     publisher: Mutex<Publisher>,
     pub(crate) floors: Floors,
+    pub(crate) pacing: Pacing,
 }
 
 /// What the thread that publishes remembers.
@@ -79,28 +77,24 @@ pub(crate) struct Reign {
 struct Publisher {
     ruled: Option<(ShardId, Epoch)>,
     patience: Patience,
-    /// The same for `async` writes. They wait for their replies meanwhile, so that a moment in which this machine had no time for
-    /// its replicas costs clients that moment, and no error.
-    hope: Patience,
 }
 
-/// An offset of the log that replies or writes wait for.
+/// An offset of the log that replies wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Threshold {
+pub(super) enum Threshold {
     Commit,
-    WriteLimit,
-    InSyncLimit,
+    Sent,
 }
 
 impl Threshold {
-    pub(super) const ALL: [Self; 3] = [Self::Commit, Self::WriteLimit, Self::InSyncLimit];
+    pub(super) const ALL: [Self; 2] = [Self::Commit, Self::Sent];
 }
 
 /// What wakes a thread that holds replies back.
 #[derive(Debug)]
 pub(crate) struct Bell {
     /// The least offset that somebody there waits for, by [`Threshold`].
-    wanted: [AtomicU64; 3],
+    wanted: [AtomicU64; 2],
     rung: Notify,
 }
 
@@ -131,6 +125,8 @@ pub(in crate::cluster) struct Rule {
     /// How many bytes a backlog keeps before its committed end, at least.
     pub(in crate::cluster) backlog: usize,
     pub(in crate::cluster) standing: Standing,
+    /// As in [`Seen::sent`].
+    pub(in crate::cluster) sent: ReplicationOffset,
     /// It keeps a log for replicas.
     pub(in crate::cluster) has_replicas: bool,
 }
@@ -143,20 +139,19 @@ impl Default for Reign {
             handed_over: AtomicU64::new(0),
             lease_until: never(),
             async_until: never(),
-            insync: AtomicBool::new(false),
+            serves_on: AtomicBool::new(false),
+            insync: AtomicBool::new(Durability::default() == Durability::Insync),
             is_short: AtomicBool::new(false),
-            takes_none: AtomicBool::new(false),
-            is_outrun: AtomicBool::new(false),
-            write_limit: never(),
-            in_sync_limit: never(),
             is_cut_off: AtomicBool::new(false),
             confirmed: Confirmed::default(),
             alarms: AtomicU64::new(0),
             hurried: AtomicBool::new(false),
+            awaits_sending: AtomicBool::new(false),
             haste: Notify::new(),
             bells: Mutex::default(),
             publisher: Mutex::default(),
             floors: Floors::default(),
+            pacing: Pacing::default(),
         }
     }
 }
@@ -185,18 +180,16 @@ impl Reign {
         self.is_short.load(Ordering::Relaxed)
     }
 
-    /// Whether the primary takes no writes now, because its replicas do not hear it or it does not hear them: another one
-    /// may have been made. This is as old as the last step of the thread that replicates; [`Self::judge`] is not.
-    #[inline]
-    pub(crate) fn is_shut(&self, insync: bool) -> bool {
-        self.takes_none.load(Ordering::Relaxed) || (insync && self.is_cut_off.load(Ordering::Relaxed))
-    }
-
-    /// Whether the lease has been over for so long that such a connection is served nothing.
+    /// Whether the lease has been over for so long that such a connection is served nothing: another primary may have been made.
+    /// This is as old as the machine's last step; [`Self::judge`] is not.
     #[inline]
     pub(crate) fn has_lost_lease(&self, insync: bool) -> bool {
-        self.is_cut_off.load(Ordering::Relaxed)
-            && (insync || self.async_until.load(Ordering::Relaxed) != Time::NEVER.0)
+        self.is_cut_off.load(Ordering::Relaxed) && self.needs_lease(insync)
+    }
+
+    #[inline]
+    fn needs_lease(&self, insync: bool) -> bool {
+        insync || !self.serves_on.load(Ordering::Relaxed)
     }
 
     /// Whether no other node can have become the primary yet.
@@ -215,20 +208,21 @@ impl Reign {
         (self.number.load(Ordering::SeqCst) == reign).then_some(commit)
     }
 
-    /// What is to become of replies that rest on that. `end`: where the log ends.
+    /// What is to become of replies that rest on that.
     #[inline]
-    pub(crate) fn judge(&self, stake: &Stake, end: ReplicationOffset) -> Verdict {
+    pub(crate) fn judge(&self, stake: &Stake) -> Verdict {
         let waits = stake.wrote || !is_broken(Mutation::DirtyReads);
         let stake = &Stake { insync: stake.insync && waits, ..*stake };
-        let lease = if stake.insync { &self.lease_until } else { &self.async_until };
-        let lease_until = Time(lease.load(Ordering::SeqCst));
+        let needs_lease = self.needs_lease(stake.insync);
+        let until =
+            |time: &AtomicU64| if needs_lease { Time(time.load(Ordering::SeqCst)) } else { Time::NEVER };
         let seen = Seen {
-            commit: ReplicationOffset(self.confirmed.commit.load(Ordering::SeqCst)),
-            end: (lease_until != Time::NEVER).then_some(end),
+            lease_until: until(&self.lease_until),
+            async_until: until(&self.async_until),
+            commit: self.confirmed(),
             released: ReplicationOffset(self.confirmed.released.load(Ordering::SeqCst)),
-            lease_until,
+            sent: self.offset_of(Threshold::Sent),
             is_enough: !self.is_short(),
-            is_outrun: self.is_outrun.load(Ordering::SeqCst),
             is_cut_off: self.is_cut_off.load(Ordering::SeqCst),
             // Last: then what was read before is of this reign.
             reign: self.number.load(Ordering::SeqCst),
@@ -239,30 +233,11 @@ impl Reign {
         stake.judge(&seen, || if is_broken(Mutation::NoLook) { Time(0) } else { Time(clock::lease()) })
     }
 
-    /// Whether writes wait for that limit while the log ends at `end`. A primary that is cut off refuses them instead.
-    #[inline]
-    pub(crate) fn is_throttled(&self, limit: Threshold, end: ReplicationOffset) -> bool {
-        end > self.offset_of(limit) && !self.is_shut(false)
-    }
-
-    /// How far the log may grow before its writers wait for a replica.
-    #[inline]
-    pub(crate) fn write_limit(&self) -> ReplicationOffset {
-        ReplicationOffset(self.write_limit.load(Ordering::SeqCst))
-    }
-
-    /// Sets both limits. The next [`Self::publish`] wakes the writers.
-    pub(in crate::cluster) fn limit_writes(&self, limit: u64, in_sync_limit: u64) {
-        self.write_limit.store(limit, Ordering::SeqCst);
-        self.in_sync_limit.store(in_sync_limit, Ordering::SeqCst);
-    }
-
     #[inline]
     pub(super) fn offset_of(&self, threshold: Threshold) -> ReplicationOffset {
         match threshold {
             Threshold::Commit => self.confirmed(),
-            Threshold::WriteLimit => self.write_limit(),
-            Threshold::InSyncLimit => ReplicationOffset(self.in_sync_limit.load(Ordering::SeqCst)),
+            Threshold::Sent => ReplicationOffset(self.confirmed.sent.load(Ordering::SeqCst)),
         }
     }
 
@@ -275,27 +250,40 @@ impl Reign {
         self.handed_over.store(self.number.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
-    /// Somebody waits for replicas: they are to have the log at once.
+    /// Somebody waits for replicas: the replication thread is to send them the log at once.
     pub(crate) fn hurry(&self) {
         if !self.hurried.swap(true, Ordering::SeqCst) {
             self.haste.notify_one();
         }
     }
 
-    /// Waits until somebody does. Then [`Self::is_hurried`] is to be asked, or nobody says so again.
+    /// The same for a thread that sends the log itself.
+    pub(in crate::cluster) fn note_hurry(&self) {
+        self.hurried.store(true, Ordering::SeqCst);
+    }
+
+    /// Has the replication thread do what an IO thread could not.
+    pub(in crate::cluster) fn wake_sender(&self) {
+        self.haste.notify_one();
+    }
+
+    /// Waits until somebody does. Then [`Self::take_hurry`] is to be asked, or nobody says so again.
     pub(in crate::cluster) async fn hurried(&self) {
         self.haste.notified().await;
     }
 
     /// Whether somebody has begun to wait since this was last asked. To be followed by a look at the log.
-    pub(in crate::cluster) fn is_hurried(&self) -> bool {
+    pub(in crate::cluster) fn take_hurry(&self) -> bool {
         self.hurried.load(Ordering::Relaxed) && self.hurried.swap(false, Ordering::SeqCst)
     }
 
-    /// Whether any reply waits for a replica.
-    pub(in crate::cluster) fn has_waiters(&self) -> bool {
-        let bells = self.bells.lock();
-        bells.iter().flat_map(|bell| &bell.wanted).any(|wanted| wanted.load(Ordering::Relaxed) != NOTHING)
+    pub(super) fn note_awaits_sending(&self) {
+        self.awaits_sending.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether a reply has begun to wait for [`Threshold::Sent`] since this was last asked.
+    pub(in crate::cluster) fn take_awaits_sending(&self) -> bool {
+        self.awaits_sending.load(Ordering::Relaxed) && self.awaits_sending.swap(false, Ordering::SeqCst)
     }
 
     /// How often all who wait had to look.
@@ -305,7 +293,7 @@ impl Reign {
 
     /// One more thread that holds replies back.
     pub(crate) fn bell(&self) -> Arc<Bell> {
-        let bell = Arc::new(Bell { wanted: [NOTHING; 3].map(AtomicU64::new), rung: Notify::new() });
+        let bell = Arc::new(Bell { wanted: [NOTHING; 2].map(AtomicU64::new), rung: Notify::new() });
         let mut bells = self.bells.lock();
         // One that nobody else has is of a thread that has ended.
         bells.retain(|bell| Arc::strong_count(bell) > 1);
@@ -316,7 +304,9 @@ impl Reign {
     /// Says how things stand, and wakes who waited for that. `serves_on`: `async` connections are served without a lease.
     pub(in crate::cluster) fn publish(&self, rule: Option<Rule>, policy: Policy, serves_on: bool, now: Time) {
         let mut publisher = self.publisher.lock();
-        let set = |flag: &AtomicBool, on: bool| flag.swap(on, Ordering::SeqCst) != on;
+        let set = |flag: &AtomicBool, on: bool| {
+            flag.load(Ordering::Relaxed) != on && flag.swap(on, Ordering::SeqCst) != on
+        };
         self.insync.store(policy.durability == Durability::Insync, Ordering::Relaxed);
         let is_short = rule.as_ref().is_some_and(|rule| rule.standing.in_sync < policy.min_insync);
         let mut alarm = set(&self.is_short, is_short);
@@ -326,20 +316,18 @@ impl Reign {
             self.number.fetch_add(1, Ordering::SeqCst);
             alarm = true;
         }
-        let (lease_until, writable_until) = match &rule {
-            Some(rule) => (rule.standing.lease_until, rule.standing.writable_until()),
+        let (lease_until, async_until) = match &rule {
+            Some(rule) => (rule.standing.lease_until, rule.standing.async_until),
             None => (Time::NEVER, Time::NEVER),
         };
-        let allowed = |until: Time| if serves_on { Time::NEVER } else { until };
-        let is_outrun = rule.as_ref().is_some_and(|rule| rule.standing.holds_back(now)) && !serves_on;
-        alarm |= set(&self.is_outrun, is_outrun);
+        alarm |= set(&self.serves_on, serves_on);
         alarm |= set(&self.is_cut_off, publisher.patience.is_over(now, lease_until));
-        alarm |= set(&self.takes_none, publisher.hope.is_over(now, allowed(writable_until)));
         self.lease_until.store(lease_until.0, Ordering::SeqCst);
-        self.async_until.store(allowed(lease_until).0, Ordering::SeqCst);
+        self.async_until.store(async_until.0, Ordering::SeqCst);
         if let Some(rule) = &rule {
             self.confirmed.commit.store(rule.standing.commit.0, Ordering::SeqCst);
             self.confirmed.released.store(rule.standing.released.0, Ordering::SeqCst);
+            self.confirmed.sent.store(rule.sent.0, Ordering::SeqCst);
         }
         if ruled != publisher.ruled && ruled.is_some() {
             self.number.fetch_or(1, Ordering::SeqCst);
@@ -352,14 +340,14 @@ impl Reign {
         });
         self.floors.publish(report, rule.as_ref().map_or(0, |rule| rule.backlog));
         drop(publisher);
-        self.ring(alarm, rule.map_or(0, |rule| rule.standing.commit.0));
+        self.ring(alarm);
     }
 
-    fn ring(&self, alarm: bool, commit: u64) {
+    fn ring(&self, alarm: bool) {
         if alarm {
             self.alarms.fetch_add(1, Ordering::SeqCst);
         }
-        let reached = [commit, self.write_limit().0, self.offset_of(Threshold::InSyncLimit).0];
+        let reached = Threshold::ALL.map(|threshold| self.offset_of(threshold).0);
         for bell in self.bells.lock().iter() {
             for threshold in Threshold::ALL {
                 bell.ring(threshold, if alarm { NOTHING } else { reached[threshold as usize] });

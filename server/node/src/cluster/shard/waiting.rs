@@ -1,93 +1,85 @@
-//! The connections of one thread that hold their replies back until replicas have confirmed the log, or whose next write
-//! waits for the replicas to catch up.
+//! The connections of one thread that hold their replies back until the log is confirmed, or sent.
 //!
-//! They are woken together: the thread that replicates rings once, however many of them may go on ([`Bell`]), and the rest is
+//! They are woken together: whoever reads the acknowledgement rings once, however many of them may go on ([`Bell`]), and the rest is
 //! between tasks of one thread. A connection is here once for each offset that it waits for, so the list is as long as there
 //! are connections.
 //!
-//! They ask for replicas together too ([`Waiting::hasten`]): whoever has a request to run at that moment runs it first, and all go with
+//! They ask for replicas together too ([`Waiting::hurry`]): whoever has a request to run at that moment runs it first, and all go with
 //! the same message. Each message costs as much as some hundred writes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
-use nuthatch_cluster::replication::flow::DELAY_MAX_MS;
 use nuthatch_proto::ids::ReplicationOffset;
-use tokio::sync::Notify;
-use tokio::time::timeout;
 
 use super::Replication;
 use super::reign::{Bell, Reign, Threshold};
-use crate::effects::Effects;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     /// None on a node that is in no cluster.
     bell: Option<Arc<Bell>>,
-    effects: Arc<Effects>,
     /// For each [`Threshold`], by the offset that is waited for and the client.
-    connections: [RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>; 3],
+    connections: [RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>; 2],
     alarms: Cell<u64>,
-    /// One of them has begun to wait.
-    began: Notify,
+    /// One of them needs the log to be sent.
+    is_hurried: Cell<bool>,
+    /// The task that sends it.
+    sender: RefCell<Option<Waker>>,
 }
 
 impl Waiting {
     /// For a thread with connections.
-    pub(crate) fn new(replication: Option<&Replication>, effects: Arc<Effects>) -> Self {
+    pub(crate) fn new(replication: Option<&Replication>) -> Self {
         let bell = replication.map(|replication| replication.reign.bell());
-        Self { bell, effects, ..Self::default() }
+        Self { bell, ..Self::default() }
     }
 
     /// What is to become of a client's replies; if they wait, its task is woken when there may be more to say.
     pub(crate) fn poll(&self, reign: &Reign, client: u64, stake: &Stake, waker: &Waker) -> Poll<Verdict> {
-        let decided = || match reign.judge(stake, self.effects.log.tip()) {
+        let decided = || match reign.judge(stake) {
             Verdict::Wait => Poll::Pending,
             verdict @ (Verdict::Send | Verdict::Doubt) => Poll::Ready(verdict),
         };
         if let ready @ Poll::Ready(_) = decided() {
             return ready;
         }
-        self.register(Threshold::Commit, (stake.offset, client), stake.offset, waker);
+        let is_unsent = !stake.insync && stake.wrote && stake.offset > reign.offset_of(Threshold::Sent);
+        let threshold = if is_unsent { Threshold::Sent } else { Threshold::Commit };
+        if is_unsent {
+            reign.note_awaits_sending();
+        }
+        self.connections[threshold as usize].borrow_mut().insert((stake.offset, client), waker.clone());
+        if let Some(bell) = &self.bell {
+            bell.want(threshold, stake.offset);
+        }
+        self.hurry();
         // It may have come true between the look and the wish.
         decided()
     }
 
-    /// Waits until a client's write may run. Writes go in the order in which they began to wait.
-    pub(crate) async fn await_write_limit(&self, reign: &Reign, client: u64) {
-        let place = (self.effects.log.tip(), client);
-        let below = |limit| {
-            poll_fn(move |cx| {
-                let end = self.effects.log.tip();
-                if reign.is_throttled(limit, end) {
-                    self.register(limit, place, end, cx.waker());
-                }
-                if reign.is_throttled(limit, end) { Poll::Pending } else { Poll::Ready(()) }
-            })
-        };
-        if timeout(Duration::from_millis(DELAY_MAX_MS), below(Threshold::WriteLimit)).await.is_err() {
-            below(Threshold::InSyncLimit).await;
+    /// Has the thread send the log, after the tasks that are ready now.
+    pub(crate) fn hurry(&self) {
+        if !self.is_hurried.replace(true)
+            && let Some(sender) = &*self.sender.borrow()
+        {
+            sender.wake_by_ref();
         }
     }
 
-    fn register(
-        &self,
-        threshold: Threshold,
-        place: (ReplicationOffset, u64),
-        wanted: ReplicationOffset,
-        waker: &Waker,
-    ) {
-        self.connections[threshold as usize].borrow_mut().insert(place, waker.clone());
-        if let Some(bell) = &self.bell {
-            bell.want(threshold, wanted);
-            self.began.notify_one();
-        }
+    /// Whether [`Self::hurry`] was called since this was last asked. Only the task of that waker asks.
+    pub(in crate::cluster) fn take_hurry(&self, waker: &Waker) -> bool {
+        self.sender.borrow_mut().get_or_insert_with(|| waker.clone());
+        self.is_hurried.take()
+    }
+
+    /// Whether no connection waits.
+    pub(in crate::cluster) fn is_empty(&self) -> bool {
+        self.connections.iter().all(|connections| connections.borrow().is_empty())
     }
 
     /// Wakes those who waited for an offset that is confirmed, or all if something else has changed.
@@ -115,15 +107,6 @@ impl Waiting {
         loop {
             bell.rung().await;
             self.wake(reign, bell);
-        }
-    }
-
-    /// Has replicas sent what connections wait for. This task comes behind those that were ready when the first began to wait, so it
-    /// speaks for them too.
-    pub(crate) async fn hasten(&self, reign: &Reign) {
-        loop {
-            self.began.notified().await;
-            reign.hurry();
         }
     }
 }

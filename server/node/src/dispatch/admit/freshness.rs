@@ -1,4 +1,4 @@
-//! Holds reads to the connection's `CLIENT STALENESS` and `CLIENT AFTER`.
+//! Holds reads to the connection's `CLIENT STALENESS` and `CLIENT AFTER`, and to what their replica has acknowledged.
 //!
 //! A replica that cannot meet them sends the client to its primary. Only a primary reports a token as lost, because a replica
 //! may follow one that never comes to serve. A token's writes to other shards matter only if their slots have moved here, and
@@ -52,10 +52,7 @@ pub(super) fn check(
     command: Command<'_>,
 ) -> Result<Option<Flow>, Objection> {
     let (node, spec, reads) = (&*env.thread.node, command.spec, &session.reads);
-    if (session.multi.queue.is_some() && waits_for_exec(spec))
-        || !runs_any(session, spec, may_read)
-        || runs_any(session, spec, |spec| spec.flags.contains(Flags::WRITE))
-    {
+    if !reads_now(session, spec) {
         return Ok(None);
     }
     let Some(view) = env.view.as_deref() else {
@@ -94,20 +91,62 @@ pub(super) fn check(
     Err(redirect(env, session, command))
 }
 
-/// Waits until the replica is no longer behind the connection's token, or the time for that is over.
+/// Has an `insync` read at a replica wait for the records that were acknowledged before it came: their writers may have their replies.
+pub(super) fn await_acknowledged(env: &Env<'_>, session: &mut Session, command: Command<'_>) -> Option<Flow> {
+    let acknowledged = env.view.as_ref()?.replication.freshness.acknowledged();
+    // A resync lowers it.
+    let wanted = session.wait.position.take().map_or(acknowledged, |wanted| wanted.min(acknowledged));
+    let must_wait =
+        wanted > env.thread.node.effects.log.tip() && env.status.insync && reads_now(session, command.spec);
+    must_wait.then(|| {
+        session.wait.position = Some(wanted);
+        session.retry(Condition::Position)
+    })
+}
+
+/// Has the first read of a batch at a standalone replica wait, once, for the writes that have arrived.
+pub(super) fn await_arrived(env: &Env<'_>, session: &mut Session, command: Command<'_>) -> Option<Flow> {
+    let node = &env.thread.node;
+    let has_waited = session.wait.position.take().is_some();
+    let is_first = reads_now(session, command.spec) && !env.has_polled_link.replace(true);
+    (is_first && !has_waited && node.role.arrivals.are_pending()).then(|| {
+        session.wait.position = Some(node.effects.log.tip());
+        session.retry(Condition::Position)
+    })
+}
+
+/// Waits until the replica has what the read needs, or until it is time to look again.
 pub(crate) async fn wait(node: &Node, session: &Session) {
-    let Some((cluster, after)) = node.cluster.as_ref().zip(session.reads.after.as_ref()) else { return };
-    let left = after.timeout.unwrap_or_default().0.saturating_sub(clock::now().0);
+    let Some(cluster) = &node.cluster else { return node.role.arrivals.await_applied().await };
+    let after = session.reads.after.as_ref();
+    let left = match (session.wait.position, after.and_then(|after| after.timeout)) {
+        (None, Some(timeout)) => timeout.0.saturating_sub(clock::now().0),
+        (Some(_), _) | (None, None) => WAIT_MS,
+    };
+    let is_behind = || match session.wait.position {
+        Some(wanted) => node.effects.log.tip() < wanted,
+        None => {
+            after.is_some_and(|after| at_replica(node, &cluster.view(), &after.token) == Err(Missing::Behind))
+        }
+    };
     let caught_up = async {
         loop {
             let advanced = cluster.replication().freshness.advanced.notified();
-            if at_replica(node, &cluster.view(), &after.token) != Err(Missing::Behind) {
+            if !is_behind() {
                 return;
             }
             advanced.await;
         }
     };
     let _ = timeout(Duration::from_millis(left), caught_up).await;
+}
+
+/// Whether the command runs now, and only reads.
+fn reads_now(session: &Session, spec: &CommandSpec) -> bool {
+    let is_queued = session.multi.queue.is_some() && waits_for_exec(spec);
+    !is_queued
+        && runs_any(session, spec, may_read)
+        && !runs_any(session, spec, |spec| spec.flags.contains(Flags::WRITE))
 }
 
 fn may_read(spec: &CommandSpec) -> bool {

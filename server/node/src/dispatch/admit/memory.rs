@@ -1,6 +1,6 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
-use nuthatch_budget::{Admission, Load};
+use nuthatch_budget::{Admission, Load, Share};
 use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand};
 use nuthatch_proto::resp::Args;
 
@@ -10,6 +10,7 @@ use crate::dispatch::env::Env;
 use crate::dispatch::eviction;
 use crate::dispatch::refusal::Refusal;
 use crate::dispatch::thread::EngineSide;
+use crate::effects::feed::UNREAD_MAX;
 use crate::state::Node;
 use crate::state::session::Session;
 use crate::sys::memory::BUDGET;
@@ -137,6 +138,9 @@ pub(in crate::dispatch) fn must_wait(
             return true;
         }
         let node = &env.thread.node;
+        if node.effects.feed.is_on() && awaits_followers_memory(env) {
+            return true;
+        }
         if node.engine.is_followed() && node.snapshots.defers_writes(&side.settings, true) {
             return true;
         }
@@ -148,6 +152,22 @@ pub(in crate::dispatch) fn must_wait(
         return BUDGET.admit(true) == Admission::Wait && !has_waited_enough(env);
     }
     flags.contains(Flags::WRITE) && env.thread.node.snapshots.defers_writes(&side.settings, false)
+}
+
+/// Disconnects the Redis replicas whose queues would get a write refused. Returns whether their memory is worth a wait.
+fn awaits_followers_memory(env: &Env<'_>) -> bool {
+    let cannot_evict = || !BUDGET.limits().evicts || BUDGET.has_nothing_to_evict();
+    let would_refuse =
+        BUDGET.refuses_writes() || (BUDGET.process_limit().is_some() && cannot_evict() && BUDGET.is_full(0));
+    if !would_refuse {
+        return false;
+    }
+    let feed = &env.thread.node.effects.feed;
+    feed.disconnect_congested(
+        UNREAD_MAX.max(BUDGET.share(Share::Clients) / 2),
+        "holds the memory that writes need",
+    );
+    feed.has_just_dropped() && !has_waited_enough(env)
 }
 
 fn has_waited_enough(env: &Env<'_>) -> bool {

@@ -41,7 +41,7 @@ pub(super) fn by_role(env: &Env<'_>, session: &Session, command: Command<'_>) ->
     if view.serves_single_shard() {
         let (reign, insync) = (&view.replication.reign, env.status.insync);
         let may_write = concerned(spec, args, session, &node.scripts) == Concern::Writes;
-        let is_cut_off = reign.has_lost_lease(insync) || (may_write && reign.is_shut(insync));
+        let is_cut_off = reign.has_lost_lease(insync);
         return is_cut_off
             .then_some(Refusal::NoLease { code: if may_write { "READONLY" } else { "MASTERDOWN" } });
     }

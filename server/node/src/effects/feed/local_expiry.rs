@@ -85,6 +85,13 @@ impl LocalExpiry {
                 schedule.remove(db, slot, to);
                 (to, schedule.remove(db, slot, key).or(is_local.then_some(Timestamp(0))))
             }
+            Effect::Move { key, db: other, to } => {
+                schedule.remove(other, Slot::of_key(to), to);
+                if let Some(at) = schedule.remove(db, slot, key).or(is_local.then_some(Timestamp(0))) {
+                    schedule.add(other, Slot::of_key(to), to, at);
+                }
+                return;
+            }
             Effect::FlushSlot => return drop(schedule.remove_slot(db, slot)),
             Effect::SwapSlot { with } => {
                 for (keys, to) in

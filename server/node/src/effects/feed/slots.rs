@@ -6,6 +6,7 @@
 //! Invariant: a slot is added only under the global lock, at the moment of a snapshot that has its keys.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use nuthatch_proto::slot::{SLOT_COUNT, Slot};
 use parking_lot::Mutex;
@@ -13,9 +14,12 @@ use tokio::sync::Notify;
 
 use super::{Feed, Place, Stream};
 use crate::clients::pushes::Chain;
+use crate::sys::clock;
 
 /// Keys and deletions wait while a replica has more unread bytes than this.
-const UNREAD_MAX: usize = 1 << 20;
+pub(crate) const UNREAD_MAX: usize = 1 << 20;
+
+const FREED_WITHIN: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Debug)]
@@ -101,11 +105,26 @@ impl Feed {
         self.stream.lock().deferred.as_ref().is_some_and(|deferred| deferred.len() > UNREAD_MAX)
     }
 
-    pub(crate) fn disconnect_congested(&self) {
-        for place in self.stream.lock().followers.iter().filter(|place| place.is_congested()) {
-            tracing::warn!(replica = %place.follower.client.addr, "Disconnecting timedout replica");
-            place.follower.client.kill();
+    /// Disconnects the followers that have more than so many bytes to read, for that reason.
+    pub(crate) fn disconnect_congested(&self, most: usize, reason: &str) {
+        let mut stream = self.stream.lock();
+        let mut has_dropped = false;
+        for Place { follower, kept } in stream.live() {
+            let unread = follower.client.held().output + kept.as_ref().map_or(0, Chain::len);
+            if unread > most {
+                tracing::warn!(replica = %follower.client.addr, unread, "Disconnecting a replica that {reason}");
+                follower.client.kill();
+                has_dropped = true;
+            }
         }
+        if has_dropped {
+            stream.dropped_at = Some(clock::monotonic());
+        }
+    }
+
+    /// Whether the memory of such a follower may still be on its way back.
+    pub(crate) fn has_just_dropped(&self) -> bool {
+        self.stream.lock().dropped_at.is_some_and(|at| at.elapsed() < FREED_WITHIN)
     }
 
     /// Adds slots, and defers all changes until [`Self::end_copy`]. The caller holds the global lock and [`Slots::copying`].

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use nuthatch_engine::{Effect, prefetch_value, record};
+use nuthatch_engine::{Effect, Event, prefetch_value, record};
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, MutexGuard};
@@ -50,6 +50,8 @@ pub(crate) struct Lane {
     /// Its index plus 1.
     id: usize,
     has_records: AtomicBool,
+    /// How many bytes have gone from it to the log.
+    logged: AtomicU64,
     records: Mutex<Records>,
 }
 
@@ -64,6 +66,13 @@ pub(super) struct SlotStatus {
     claim: AtomicUsize,
 }
 
+impl Lane {
+    #[inline]
+    pub(crate) fn logged(&self) -> u64 {
+        self.logged.load(Ordering::Relaxed)
+    }
+}
+
 impl SlotStatus {
     /// Whether that lane, which is locked, has the claim now.
     #[inline]
@@ -75,12 +84,31 @@ impl SlotStatus {
 }
 
 impl Records {
-    /// Adds a change.
-    pub(crate) fn push(&mut self, db: usize, slot: Slot, effect: &Effect<'_>) {
+    /// Adds a change. `is_announced`: its events follow.
+    pub(crate) fn push(&mut self, db: usize, slot: Slot, effect: &Effect<'_>, is_announced: bool) {
         if self.bytes.len() + effect.weight() > CHUNK {
             self.grow_for(effect);
         }
+        let begin = self.bytes.len();
         self.broken |= record::append(&mut self.bytes, db, slot, effect).is_err();
+        if is_announced {
+            record::mark_announced(&mut self.bytes[begin..]);
+        }
+        self.note_slot(slot);
+        if let Effect::Move { to, .. } = effect {
+            self.note_slot(Slot::of_key(to));
+        }
+    }
+
+    /// Adds a keyspace event.
+    pub(crate) fn push_event(&mut self, db: usize, event: &Event<'_>) {
+        let slot = Slot::of_key(event.key);
+        self.broken |= record::append_event(&mut self.bytes, db, slot, event).is_err();
+        self.note_slot(slot);
+    }
+
+    #[inline]
+    fn note_slot(&mut self, slot: Slot) {
         if self.slots.last() != Some(&slot) {
             self.slots.push(slot);
         }
@@ -163,6 +191,7 @@ impl EffectLog {
         let lane = Arc::new(Lane {
             id: lanes.len() + 1,
             has_records: AtomicBool::new(false),
+            logged: AtomicU64::new(0),
             records: Mutex::default(),
         });
         lanes.push(Arc::clone(&lane));
@@ -176,22 +205,27 @@ impl EffectLog {
 
     /// Puts a change on the lane. Called under the lock of its slot.
     pub(crate) fn push(&self, lane: &Lane, db: usize, slot: Slot, effect: &Effect<'_>) {
-        if effect.weight() >= LONG {
-            return self.push_long(lane, db, slot, effect);
+        if effect.weight() >= LONG || matches!(effect, Effect::Move { .. }) {
+            return self.push_apart(lane, db, slot, effect);
         }
         let mut records = self.lock_to_write(lane, &[slot]);
-        records.push(db, slot, effect);
+        records.push(db, slot, effect, self.logs_events());
         if records.len() >= CHUNK {
             self.take(lane, &mut records);
         }
     }
 
-    /// The same for one whose record takes a while to write: who brings the lanes in does not wait for it.
+    /// The same for one that claims two slots, or whose record takes a while to write: who brings the lanes in does not wait for it.
     #[cold]
-    fn push_long(&self, lane: &Lane, db: usize, slot: Slot, effect: &Effect<'_>) {
+    fn push_apart(&self, lane: &Lane, db: usize, slot: Slot, effect: &Effect<'_>) {
         let mut apart = Records::default();
-        apart.push(db, slot, effect);
+        apart.push(db, slot, effect, self.logs_events());
         self.push_all(lane, &mut apart);
+    }
+
+    /// Puts a keyspace event on the lane. Called under the lock of its slot.
+    pub(crate) fn push_event(&self, lane: &Lane, db: usize, event: &Event<'_>) {
+        self.lock_to_write(lane, &[Slot::of_key(event.key)]).push_event(db, event);
     }
 
     /// Puts changes on the lane that belong together: who reads one of them reads all. Called under the locks of their slots.
@@ -317,6 +351,7 @@ impl EffectLog {
         if records.is_empty() {
             return;
         }
+        lane.logged.store(lane.logged() + records.len() as u64, Ordering::Relaxed);
         let end = self.add(records);
         for slot in &records.slots {
             let status = &self.slots[slot.index()];
@@ -379,7 +414,7 @@ mod tests {
                             let effect = &Effect::Set { key: KEYS[which], value: &value, deadline: None };
                             match turn % 11 {
                                 0 => {
-                                    apart.push(0, slot, effect);
+                                    apart.push(0, slot, effect, false);
                                     log.push_all(&lane, &mut apart);
                                 }
                                 _ => log.push(&lane, 0, slot, effect),
@@ -425,7 +460,7 @@ mod tests {
             let effect = &Effect::Set { key, value: &value, deadline: None };
             match count {
                 2 => {
-                    together.push(0, slot, effect);
+                    together.push(0, slot, effect, false);
                     log.push_all(&lane, &mut together);
                     assert_eq!(together.len(), 0);
                 }

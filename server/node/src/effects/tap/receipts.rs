@@ -26,11 +26,6 @@ pub(super) struct Group {
 }
 
 impl Group {
-    #[inline]
-    pub(super) fn is_stamped(&self) -> bool {
-        !self.receipts.is_empty() || self.running.is_some() || self.served.is_some()
-    }
-
     pub(super) fn begin_serving(&mut self, attempt: u128) {
         // A blocking command is alone in its attempt.
         self.served = Some(Receipt { attempt, position: 1, replies: &[] });

@@ -16,9 +16,11 @@ use std::time::Duration;
 use nuthatch_cluster::forwarding::annotation::{Annotation, Waiter};
 use nuthatch_cluster::replication::answer::Stake;
 use nuthatch_engine::Outcome;
-use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::command_table::{keys, lookup};
+use nuthatch_proto::ids::{ReplicationOffset, Timestamp};
 use nuthatch_proto::redirect::Redirect;
-use nuthatch_proto::resp::{Attachments, ReplyWriter};
+use nuthatch_proto::resp::{Args, Attachments, ReplyWriter};
+use nuthatch_proto::slot::Slot;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -64,6 +66,7 @@ impl Connection<'_> {
         let mut reply = ReplyWriter::new(&mut replies, self.session.protocol());
         let begin = reply.mark();
         let (outcome, stake) = outcome?;
+        let is_timeout = matches!(outcome, Outcome::TimedOut);
         let deed = match outcome {
             Outcome::Reply(_) | Outcome::Error(_) if waiter.writes() => Some(Deed::Wrote),
             // That nothing has come is a word about the data too.
@@ -105,7 +108,11 @@ impl Connection<'_> {
             self.thread.node.effects.log_all_writes();
             // There may have been no replicas when the wait began.
             let stake = stake.or(before).or_else(|| self.stake());
-            let held = Held::alone(&self.thread.node.effects, stake, deed, &replies);
+            let mut held = Held::alone(&self.thread.node.effects, stake, deed, &replies);
+            if let Some(stake) = held.as_mut().and_then(|held| held.stake.as_mut()).filter(|_| is_timeout) {
+                // Nothing has come for its keys. That rests on no write to other slots.
+                stake.offset = stake.offset.min(self.last_write_to_keys(args.as_args()));
+            }
             self.hold_apart(held, &mut replies).await?;
         }
         // A failed commit has replaced the reply with an error.
@@ -120,6 +127,13 @@ impl Connection<'_> {
         self.send_apart(&mut replies).await?;
         self.note_written();
         Ok(Resume::Turn(Turn::Done { drained: true }))
+    }
+
+    fn last_write_to_keys(&self, args: Args<'_>) -> ReplicationOffset {
+        let log = &self.thread.node.effects.log;
+        let positions = args.get(0).and_then(lookup).and_then(|spec| keys(spec, args).ok());
+        let written = positions.into_iter().flatten().map(|at| log.written(Slot::of_key(args.at(at))));
+        written.max().unwrap_or_else(|| log.tip())
     }
 
     /// Waits for the end of the wait.
@@ -163,6 +177,8 @@ impl Connection<'_> {
                 if is_raised || self.session.client.is_pushed() { Poll::Ready(None) } else { Poll::Pending }
             });
             match heard.await {
+                // It left while its earlier replies were held.
+                Ok(Some((Outcome::Unblocked, _))) if self.socket.has_left() => return Err(Closed),
                 Ok(Some(outcome)) => return Ok(outcome),
                 Ok(None) => {}
                 Err(closed) if blocked.wait.waiter().end(Outcome::Unblocked) => return Err(closed),

@@ -68,6 +68,7 @@ impl Connection<'_> {
         if !introduction.rdb_only && (node.engine.is_passive() || node.engine.is_frozen()) {
             return Err(Closed);
         }
+        self.socket.share();
         follower.set_online();
         // Redis looks for the end mark only at the end of what it reads, so the stream waits for its first ACK.
         if !is_diskless {
@@ -106,6 +107,7 @@ impl Connection<'_> {
         for bytes in missed {
             self.send_apart_raw(bytes.into()).await?;
         }
+        self.socket.share();
         follower.set_online();
         effects.feed.start_streaming(follower);
         Ok(true)

@@ -1,4 +1,4 @@
-//! Replies that are not sent before replicas and the disk have confirmed what they say, or that could not be sent in time.
+//! Replies that wait: until replicas and the disk have confirmed what they say, their records are sent, or the log has room.
 //!
 //! The connection runs nothing more meanwhile, and others of its thread go on. What is to become of the replies is decided by
 //! `nuthatch_cluster::replication::answer`; here they are kept, and replaced by errors if they are not to be given.
@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
+use nuthatch_engine::Outcome;
+use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::resp::Attachments;
 use nuthatch_storage::Durability;
 
@@ -17,9 +19,9 @@ use super::{Closed, Connection, let_others_read};
 use crate::cluster::control::MetadataHandle;
 use crate::cluster::shard::reign::Reign;
 use crate::dispatch::ledger::{Deed, Held};
-use crate::dispatch::thread::REPLIES_MAX;
+use crate::dispatch::thread::{REPLIES_MAX, Thread};
 use crate::effects::disk::Disk;
-use crate::net::socket::OnEof;
+use crate::net::socket::{Awaited, OnEof};
 use crate::ops::save;
 use crate::state::deferral::Deferral;
 
@@ -34,7 +36,14 @@ impl<'a> Connection<'a> {
         let mut scratch = self.thread.scratch.borrow_mut();
         if let Some(reign) = scratch.engine.ledger.wrote_in() {
             self.session.client.note_write(reign);
-            self.session.client.note_written(self.thread.node.effects.log.tip());
+            let end = self.thread.node.effects.log.tip();
+            self.session.client.note_written(end);
+            if self.must_pace(end) {
+                return false;
+            }
+        }
+        if self.thread.tap.has_fed() {
+            return false;
         }
         if scratch.engine.ledger.deed_for_disk().is_some_and(|deed| self.waits_for_disk(deed)) {
             return false;
@@ -43,12 +52,18 @@ impl<'a> Connection<'a> {
             scratch.engine.ledger.close();
             return true;
         };
-        let end = self.thread.node.effects.log.tip();
-        let may = self.reign().is_none_or(|reign| reign.judge(stake, end) == Verdict::Send);
+        let may = self.reign().is_none_or(|reign| reign.judge(stake) == Verdict::Send);
         if may {
             scratch.engine.ledger.close();
         }
         may
+    }
+
+    /// Has the log sent if much of it has gathered. Returns whether replies to writes are paced.
+    fn must_pace(&self, end: ReplicationOffset) -> bool {
+        let Some(reign) = self.reign().filter(|reign| reign.pacing.must_send(end)) else { return false };
+        self.thread.waiting.hurry();
+        reign.pacing.is_on(end)
     }
 
     /// With `appendfsync always` a read waits too: it may have seen a write that is not synced yet.
@@ -69,16 +84,21 @@ impl<'a> Connection<'a> {
             let (effects, ledger) = (&self.thread.node.effects, &mut scratch.engine.ledger);
             // Waiting only for the file needs none of the records on other threads' lanes.
             let needs_all = ledger.stake().is_some() || effects.disk.is_strict();
-            let Some(held) = ledger.take(if needs_all { effects.log.end() } else { effects.log.tip() })
-            else {
-                return Ok(());
-            };
+            let end = if needs_all { effects.log.end() } else { effects.log.tip() };
+            let held = ledger.take(end, self.thread.tap.logged());
             let is_long = scratch.replies.len() > REPLIES_MAX;
             let replies = if is_long { mem::take(&mut scratch.replies) } else { scratch.replies.clone() };
             scratch.replies.clear();
             (held, replies, mem::take(&mut scratch.engine.attachments))
         };
-        self.settle(&held, &mut replies, &mut attached).await?;
+        if self.thread.tap.has_fed() {
+            // The connections that are ready run their commands first, and share the write.
+            let_others_read().await;
+            self.thread.tap.send_feed();
+        }
+        if let Some(held) = &held {
+            self.settle(held, &mut replies, &mut attached).await?;
+        }
         // Nobody else's are there: the others have sent theirs before they let this task run.
         let mut scratch = self.thread.scratch.borrow_mut();
         scratch.engine.attachments = attached;
@@ -126,10 +146,11 @@ impl<'a> Connection<'a> {
     /// Waits until the reply of a command that ran so may be sent, or an error in its place.
     pub(super) async fn hold_apart(&mut self, held: Option<Held>, reply: &mut Vec<u8>) -> Result<(), Closed> {
         self.session.last_write.note(&self.thread.node, held.as_ref().and_then(|held| held.stake));
-        match held {
-            Some(held) if !reply.is_empty() => self.settle(&held, reply, &mut Attachments::default()).await,
-            Some(_) | None => Ok(()),
-        }
+        // Another thread may have made the change, for a blocked command.
+        self.thread.node.effects.feed.send_all();
+        let Some(held) = held else { return Ok(()) };
+        let held = if reply.is_empty() { held.without_replies() } else { held };
+        self.settle(&held, reply, &mut Attachments::default()).await
     }
 
     async fn settle(
@@ -148,18 +169,32 @@ impl<'a> Connection<'a> {
         if is_borrowing {
             client.set_borrowed_output(attached.bytes());
         }
-        let confirmed = poll_fn(|cx| match replicated {
-            Some((reign, stake)) => thread.waiting.poll(reign, client.id, &stake, cx.waker()),
-            None => Poll::Ready(Verdict::Send),
-        });
+        let confirmed = replicate(thread, self.reign(), client.id, held);
         let mut both = pin!(async { tokio::join!(confirmed, store(&thread.node.effects.disk, held)) });
+        let wait = &self.session.wait;
+        let has_unbegun = wait.progress.is_none() && wait.has_deferral(Deferral::is_retry);
+        let awaited = if has_unbegun { Awaited::Turn } else { Awaited::Commit };
+        client.set_held(true);
         let outcome = loop {
-            let waited = self.socket.wait(OnEof::Continue, |cx| match both.as_mut().poll(cx) {
+            // A blocking command behind these replies must take nothing for a client that has gone.
+            let waiter = self.session.wait.blocked().map(|blocked| blocked.wait.waiter());
+            let on_eof = match waiter {
+                Some(waiter) if waiter.is_waiting() => OnEof::Close,
+                None if self.session.awaits_replies() => OnEof::CloseIfTimedOut(awaited),
+                Some(_) | None => OnEof::Continue,
+            };
+            let waited = self.socket.wait(on_eof, |cx| match both.as_mut().poll(cx) {
                 Poll::Pending if client.has_notices() => Poll::Ready(None),
                 outcome @ (Poll::Ready(_) | Poll::Pending) => outcome.map(Some),
             });
-            if let Some(outcome) = waited.await? {
-                break outcome;
+            match (waited.await, waiter) {
+                (Ok(Some(outcome)), _) => break outcome,
+                (Ok(None), _) => {}
+                (Err(Closed), Some(waiter)) if on_eof == OnEof::Close => {
+                    waiter.end(Outcome::Unblocked);
+                    continue;
+                }
+                (Err(closed), _) => return Err(closed),
             }
             let mut notices = Vec::new();
             client.take_notices(&mut notices);
@@ -167,6 +202,7 @@ impl<'a> Connection<'a> {
             self.socket.flush_or_run_ahead().await?;
             client.set_pending_output(replies.len());
         };
+        client.set_held(false);
         let doubts = match outcome {
             // The next primary's log will tell. With too few replicas, there will be none.
             (Verdict::Doubt, _)
@@ -194,9 +230,39 @@ impl<'a> Connection<'a> {
     }
 }
 
+/// Waits for what the replies need from replicas, and for their turn while writers are paced.
+async fn replicate(thread: &Thread, reign: Option<&Reign>, client: u64, held: &Held) -> Verdict {
+    let Some(reign) = reign else { return Verdict::Send };
+    let log = &thread.node.effects.log;
+    let paced = || held.logged.filter(|_| reign.pacing.is_on(log.tip()));
+    let turn = async {
+        if let Some(bytes) = paced() {
+            thread.waiting.hurry();
+            reign.pacing.await_turn(log, client, bytes).await;
+        }
+    };
+    let judged = poll_fn(|cx| match &held.stake {
+        Some(stake) => thread.waiting.poll(reign, client, stake, cx.waker()),
+        None => Poll::Ready(Verdict::Send),
+    });
+    if paced().is_some() {
+        reign.pacing.end_reservation(client);
+    }
+    // A confirmed write stays confirmed, and its turn reserves room for a client that writes again at once. The age of an
+    // unconfirmed one counts when it is answered.
+    if held.stake.is_some_and(|stake| stake.insync) {
+        let verdict = judged.await;
+        turn.await;
+        verdict
+    } else {
+        turn.await;
+        judged.await
+    }
+}
+
 /// Waits until the disk has what the replies say; `false` if it fails.
 async fn store(disk: &Disk, held: &Held) -> bool {
-    if !disk.is_logging() {
+    if !disk.is_logging() || !held.has_replies() {
         return true;
     }
     let ticket = disk.log.ticket();

@@ -21,7 +21,8 @@ use crate::dispatch::ledger::{Deed, Held};
 use crate::dispatch::thread::Thread;
 use crate::dispatch::{Deferred, Turn, account, freshness, memory, migrate, wait_for_scripts};
 use crate::net::proxy::Links;
-use crate::net::socket::{OnEof, Socket};
+use crate::net::socket::{Awaited, OnEof, Socket};
+use crate::state::blocked::Resumption;
 use crate::state::deferral::{Blocker, Condition, Deferral, Flow, Link, Rules, Task, TaskCall};
 use crate::state::session::Session;
 use crate::sys::{clock, headroom};
@@ -77,17 +78,24 @@ impl Connection<'_> {
     }
 
     async fn await_condition(&mut self, condition: Condition, request: &mut Deferred) -> Result<(), Closed> {
+        let has_begun = self.session.wait.progress.is_some();
+        let may_drop = self.session.awaits_replies() && !has_begun;
         let Self { thread, links, socket, session, .. } = self;
         let client = Arc::clone(&session.client);
         let (on_eof, keeps_reservation) = match condition {
             // The caller forwards the earlier requests first.
             Condition::Forwarded => return Ok(()),
-            Condition::Memory | Condition::Replicas => (OnEof::Unnoticed, true),
+            Condition::Memory if may_drop => (OnEof::CloseIfTimedOut(Awaited::Memory), true),
+            Condition::Memory => (OnEof::Unnoticed, true),
             Condition::Step => (OnEof::Continue, true),
             Condition::Unpaused => (OnEof::Close, false),
-            // These end soon, and a client that closes its sending side still expects its commands to run.
+            Condition::Unblocked(_) | Condition::Position if may_drop => {
+                (OnEof::CloseIfTimedOut(Awaited::Turn), false)
+            }
             Condition::Unblocked(_) | Condition::Position => (OnEof::Continue, false),
         };
+        // The wait counts towards the timeout of a blocking command.
+        session.wait.resumption.get_or_insert_with(|| Box::new(Resumption::since(clock::monotonic())));
         if !keeps_reservation {
             request.memory = headroom::new_request();
             if session.wait.stepper().is_none() {
@@ -189,12 +197,6 @@ async fn meet(
                 Some(stepper) => _ = timeout(stepper.time_left(), unblocked).await,
                 None => _ = unblocked.await,
             }
-        }
-        Condition::Replicas => {
-            if let Some(cluster) = &node.cluster {
-                thread.waiting.await_write_limit(&cluster.replication().reign, session.client.id).await;
-            }
-            session.wait.has_waited_for_replicas = true;
         }
         Condition::Step => {
             if let Some(links) = links {

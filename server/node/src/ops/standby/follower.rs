@@ -193,7 +193,7 @@ impl Follower {
         // A small backlog overrides the window's minimum too.
         let max = log.capacity() as u64 / 4;
         end.0 <= commit + self.window.size(max).min(max)
-            && end <= view.replication.reign.write_limit()
+            && !view.replication.reign.pacing.is_over_limit(end)
             && !headroom::must_pause_applying()
     }
 

@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use nuthatch_proto::ids::ReplicationOffset;
+
 use crate::state::blocked::{Blocked, Resumption};
 use crate::state::deferral::{Deferral, Flow};
 use crate::state::keys::{FlushItems, Keys};
@@ -28,8 +30,8 @@ pub(crate) struct WaitState {
     pub(crate) resumption: Option<Box<Resumption>>,
     /// How often a conflict has deferred the current request.
     pub(crate) conflicts: u8,
-    /// The current request has waited for replicas, and must not go to the end of that queue again.
-    pub(crate) has_waited_for_replicas: bool,
+    /// At a replica, the offset that the current read waits for.
+    pub(crate) position: Option<ReplicationOffset>,
 }
 
 impl WaitState {
@@ -55,6 +57,11 @@ impl WaitState {
             Some(Progress::FlushItems(flush)) => Some(&mut flush.stepper),
             Some(Progress::Blocked(_)) | None => None,
         }
+    }
+
+    /// The registration of a blocking command that has just found nothing.
+    pub(crate) fn blocked(&self) -> Option<&Blocked> {
+        if let Some(Progress::Blocked(blocked)) = &self.progress { Some(blocked) } else { None }
     }
 
     pub(crate) fn search(&self) -> Option<&Search> {

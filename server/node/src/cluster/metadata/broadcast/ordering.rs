@@ -2,6 +2,8 @@
 //!
 //! Messages and writes travel apart. So the replica holds the messages for the subscribers of its own port, asks the primary where
 //! the log ends (a *read index*), and delivers them once it has applied that much. Clients of a proxy port read from the primary.
+//!
+//! A message that cannot wait any longer is never delivered early. Its subscribers are disconnected, so they know that they missed some.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,11 +24,21 @@ use crate::sys::memory::{BUDGET, Exempt};
 /// How often a wait checks whether the replica still follows the same primary.
 const POLL: Duration = Duration::from_millis(10);
 
-/// For how long messages wait for a replication link that is down. A partitioned replica must still deliver them.
+/// For how long messages wait for a replication link that is down.
 const LINK_TIMEOUT_MS: u64 = 2_000;
 
-/// How many bytes of messages wait at most. They are delivered at once, so this is far below a subscriber's output limit.
-const HELD_MAX: u64 = 4 * 1024 * 1024;
+/// How many bytes of messages wait at most. They are delivered at once, so this is half of a subscriber's output limit.
+const HELD_MAX: u64 = 16 * 1024 * 1024;
+
+/// What this node does with a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Handling {
+    Deliver,
+    /// It waits for the writes of the primary of that epoch.
+    Hold(Epoch),
+    /// This replica cannot get those writes.
+    Disconnect,
+}
 
 /// The messages that wait for writes.
 #[derive(Debug, Default)]
@@ -39,6 +51,8 @@ pub(super) struct HeldMessages {
 struct Queue {
     messages: VecDeque<Message>,
     bytes: usize,
+    /// The largest message since it was last empty. One of any size must be able to wait beside the others.
+    largest: usize,
     /// How many messages have left it.
     delivered: usize,
 }
@@ -71,12 +85,14 @@ impl Queue {
         });
     }
 
-    /// Delivers the messages before that number.
-    fn deliver(&mut self, end: usize, pubsub: &Pubsub) {
+    /// Delivers the messages before that number if their writes are here, and otherwise disconnects their subscribers.
+    fn deliver(&mut self, end: usize, has_writes: bool, pubsub: &Pubsub) {
         let count = end.saturating_sub(self.delivered);
         for Message { kind, stamp, channel, payload, .. } in self.messages.drain(..count) {
             self.bytes -= cost(&channel, &payload);
-            if kind == Kind::ShardChannel {
+            if !has_writes {
+                pubsub.disconnect_direct(kind, &channel);
+            } else if kind == Kind::ShardChannel {
                 pubsub.publish_shard_broadcast(stamp, &channel, &payload);
             } else {
                 pubsub.publish_to_direct(&channel, &payload);
@@ -98,7 +114,7 @@ impl Shared {
     pub(crate) fn deliver_message(&self, kind: Kind, stamp: Stamp, channel: &[u8], payload: &[u8]) {
         let held = &self.broadcast.held;
         let mut queue = held.queue.lock();
-        if queue.messages.is_empty() && followed_epoch(self).is_none() {
+        if queue.messages.is_empty() && handling(self) == Handling::Deliver {
             drop(queue);
             match kind {
                 Kind::ShardChannel => self.pubsub.publish_shard_broadcast(stamp, channel, payload),
@@ -113,25 +129,26 @@ impl Shared {
         if subscribers == 0 {
             return;
         }
-        // An early message is better than a lost one.
         let capacity = HELD_MAX.min(BUDGET.client_limit() / 4) as usize;
-        while !queue.messages.is_empty() && queue.bytes + cost(channel, payload) > capacity {
+        let added = cost(channel, payload);
+        queue.largest = if queue.messages.is_empty() { added } else { queue.largest.max(added) };
+        while !queue.messages.is_empty() && queue.bytes + added > capacity + queue.largest {
             let next = queue.delivered + 1;
-            queue.deliver(next, &self.pubsub);
+            queue.deliver(next, false, &self.pubsub);
         }
         queue.push(kind, stamp, channel, payload);
         held.added.notify_one();
     }
 }
 
-/// The epoch of the primary, if this node is a replica whose messages wait for writes.
-fn followed_epoch(shared: &Shared) -> Option<Epoch> {
+fn handling(shared: &Shared) -> Handling {
     let view = shared.view();
-    let shard = sole_shard(&view.topology)?;
-    let is_following = shard.has_replica(view.me)
-        && shared.replication.is_readable()
-        && shared.replication.was_linked_within(LINK_TIMEOUT_MS);
-    is_following.then_some(shard.epoch)
+    let Some(shard) = sole_shard(&view.topology).filter(|shard| shard.has_replica(view.me)) else {
+        return Handling::Deliver;
+    };
+    let is_following =
+        shared.replication.is_readable() && shared.replication.was_linked_within(LINK_TIMEOUT_MS);
+    if is_following { Handling::Hold(shard.epoch) } else { Handling::Disconnect }
 }
 
 /// Delivers the held messages, for as long as the node runs.
@@ -140,18 +157,20 @@ pub(crate) async fn release(shared: Arc<Shared>) {
     loop {
         held.added.notified().await;
         let end = held.queue.lock().end();
-        while let Some(epoch) = followed_epoch(&shared) {
+        let has_writes = loop {
+            let current = handling(&shared);
+            let Handling::Hold(epoch) = current else { break current == Handling::Deliver };
             let changed = async {
-                while followed_epoch(&shared) == Some(epoch) {
+                while handling(&shared) == current {
                     sleep(POLL).await;
                 }
             };
             tokio::select! {
-                () = catch_up(&shared, epoch) => break,
+                () = catch_up(&shared, epoch) => break true,
                 () = changed => {}
             }
-        }
-        held.queue.lock().deliver(end, &shared.pubsub);
+        };
+        held.queue.lock().deliver(end, has_writes, &shared.pubsub);
     }
 }
 

@@ -36,6 +36,7 @@ use crate::cluster::metadata::migration::progress::{Progress, Stage};
 use crate::cluster::replication::applier::{self, AT_ONCE};
 use crate::cluster::replication::driver::{Core, Shares, grown, now, step};
 use crate::cluster::replication::{recovery, wire};
+use crate::effects::feed::UNREAD_MAX;
 use crate::sys::failpoints::Place;
 use crate::sys::memory::{self, BUDGET};
 use crate::sys::mutation::is_broken;
@@ -110,10 +111,18 @@ pub(in super::super) fn greeted(
     core.borrow_mut().migrations.incoming.insert(id, incoming);
 }
 
+/// How long a Redis replica may hold up a migration. The source gives up after five seconds.
+const FOLLOWER_WAIT_MS: u64 = 2_000;
+
 /// Takes what comes and does what the machine says, until the migration is decided.
 async fn take_all(core: Shares, id: MigrationId, frames: Streaming<MigrationFrame>) {
     let mut frames = Arrivals::new(frames);
+    let began = now();
     while !core.borrow().make_place(id) {
+        if now().since(began) >= FOLLOWER_WAIT_MS {
+            // The old keys of these slots stay until Redis replicas were told to delete them.
+            core.borrow().effects.feed.disconnect_congested(UNREAD_MAX, "holds up a migration");
+        }
         sleep(PAUSE).await;
     }
     if !store_place(&core, id).await {
@@ -193,7 +202,12 @@ fn sync_log(core: &Shares) {
 
 /// Arriving slots obey the write limit, or they would use up the clients' part of it.
 fn is_throttled(core: &Core) -> bool {
-    core.effects.log.tip() > core.shared.replication.reign.write_limit()
+    let reign = &core.shared.replication.reign;
+    let end = core.effects.log.tip();
+    if reign.pacing.must_send(end) {
+        reign.hurry();
+    }
+    reign.pacing.is_over_limit(end)
 }
 
 async fn take(core: &Shares, id: MigrationId, arrival: Arrival) {

@@ -134,7 +134,10 @@ impl Outgoing {
         let task = tokio::task::spawn_local(converse(core.clone(), migration.id, address, greeting));
         let outgoing = Self {
             migration: migration.clone(),
-            machine: Source::new(now(), limits(&core.borrow().shared)),
+            machine: Source::new(
+                now(),
+                limits(&core.borrow().shared).after_timeouts(core.borrow().migrations.timeouts),
+            ),
             connection: None,
             reader: Some(reader),
             shut: None,

@@ -114,7 +114,7 @@ impl LocalPrimary<'_> {
     /// Keeps the replicas equal to this node after a record that did not fit, and has the changed slots copied again.
     fn log_partial(&self, mut applied: Vec<u8>, rest: &[u8]) -> io::Result<()> {
         let (start, mut slots) = (applied.len(), vec![next_record(rest)?.0]);
-        if let Ok(Some((Record { db, slot, change }, _))) = Record::read(rest)
+        if let Ok(Some((Record { db, slot, change, .. }, _))) = Record::read(rest)
             && let Some(key) = change.key()
         {
             // The key may be half changed, or missing.
