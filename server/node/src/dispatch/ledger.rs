@@ -304,15 +304,21 @@ impl Ledger {
             }
             return;
         }
-        let has_run = matches!(spec.handler, Handler::Data(_)) && !is_queued && outcome == Outcome::Done;
-        let deed = match has_run {
-            // What nearly every one comes to.
-            true => Some(Deed::of(spec)),
-            false => deed(spec, args, is_queued, outcome, within),
-        };
-        let Some(deed) = deed else { return };
+        let Some(deed) = deed(spec, args, is_queued, outcome, within) else { return };
         let part = Part { begin: reply.start, end: reply.end, deed };
         self.note(part, || offset(spec));
+    }
+
+    /// The same for a command on data that has succeeded and replied.
+    #[inline]
+    pub(super) fn enter_done(
+        &mut self,
+        spec: &CommandSpec,
+        reply: Range<usize>,
+        offset: impl FnOnce() -> Option<ReplicationOffset>,
+    ) {
+        self.within = None;
+        self.note(Part { begin: reply.start, end: reply.end, deed: Deed::of(spec) }, offset);
     }
 
     /// Notes what a command did that a transaction or a script has run; `changed`: whether that had any effect.

@@ -377,6 +377,20 @@ impl Batch<'_> {
     /// Records the commit condition of a request's reply.
     #[inline]
     fn enter(&mut self, request: &Request, args: Args<'_>, begin: usize, replies: &[u8]) {
+        let has_run =
+            self.session.multi.queue.is_none() && self.tally.failure.is_none() && begin < replies.len();
+        match request.spec {
+            // What nearly every request comes to.
+            Some(spec) if has_run && matches!(spec.handler, Handler::Data(_)) && spec.has_one_key() => {
+                let tap = &self.env.thread.tap;
+                self.engine.ledger.enter_done(spec, begin..replies.len(), || tap.seen(request.slot));
+            }
+            Some(_) | None => self.enter_any(request, args, begin, replies),
+        }
+    }
+
+    #[inline(never)]
+    fn enter_any(&mut self, request: &Request, args: Args<'_>, begin: usize, replies: &[u8]) {
         let thread = self.env.thread;
         let is_queued = self.session.multi.queue.is_some();
         let outcome = self.tally.failure.take().unwrap_or(Outcome::Done);

@@ -173,6 +173,7 @@ impl Tap {
 
     /// Up to where the log tells of a slot that the thread has looked at; none if it will when the thread has brought in what it
     /// changed.
+    #[inline]
     pub(crate) fn seen(&self, slot: Slot) -> Option<ReplicationOffset> {
         self.effects.log.seen(&self.lane, slot)
     }

@@ -335,11 +335,13 @@ impl EffectLog {
     }
 
     /// Where the last record ends of a slot that somebody has looked at who has this lane; none if it waits there.
+    #[inline]
     pub(crate) fn seen(&self, lane: &Lane, slot: Slot) -> Option<ReplicationOffset> {
         let written = self.written(slot);
-        if written.0 != WAITS {
-            return Some(written);
-        }
+        if written.0 == WAITS { self.seen_on_lane(lane, slot) } else { Some(written) }
+    }
+
+    fn seen_on_lane(&self, lane: &Lane, slot: Slot) -> Option<ReplicationOffset> {
         if self.slots[slot.index()].claim.load(Ordering::Relaxed) == lane.id {
             return None;
         }
