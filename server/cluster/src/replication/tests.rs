@@ -280,6 +280,12 @@ fn a_stalled_member_leaves_although_it_answers() {
         "{:?}",
         group.proposed
     );
+    group.decide();
+    group.pass(100);
+    assert_eq!(group.proposed, [], "it does not join while it is stalled");
+    group.members.get_mut(&1).expect("the primary").set_stalled(grant(2), false);
+    group.pass(100);
+    assert!(matches!(group.proposed.as_slice(), [(1, _, Change::Grow { .. })]), "{:?}", group.proposed);
 }
 
 /// The primary 1 is told by a member how much it holds, in whichever conversation they are.

@@ -171,7 +171,7 @@ impl Peer {
 
     /// Whether it has caught up, and goes on doing so.
     pub(super) fn may_join(&self, now: Time, commit: ReplicationOffset, timings: &Timings) -> bool {
-        self.keeps_up(now, timings) && self.acked.is_some_and(|acked| acked >= commit)
+        !self.is_stalled && self.keeps_up(now, timings) && self.acked.is_some_and(|acked| acked >= commit)
     }
 
     /// Whether it has synced what it caught up on, and `durable`. Those writes are old: a power failure must not take them.
