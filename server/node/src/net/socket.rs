@@ -38,6 +38,9 @@ use crate::transport::stream::Stream;
 const READ_AHEAD_AT_ONCE: usize = 1024 * 1024;
 const READ_AHEAD_DELAY: Duration = Duration::from_millis(50);
 
+/// A commit usually comes sooner. One read then gets all that has arrived meanwhile, and the requests run where they were read.
+const COMMIT_READ_DELAY: Duration = Duration::from_millis(10);
+
 /// Replies up to this length are sent before anybody asks whether the client may hold so much.
 const LIMIT_CHECKED: usize = 16 * 1024;
 
@@ -433,6 +436,7 @@ impl<'a> Socket<'a> {
     ) -> Result<T, Closed> {
         self.thread.node.clients.enforce_memory_limit();
         let mut delay = None;
+        let mut commit_delay = None;
         let mut silence = None;
         let mut is_timeout_possible = false;
         poll_fn(|cx| {
@@ -461,6 +465,11 @@ impl<'a> Socket<'a> {
             }
             if must_read {
                 ready!(self.poll_reserve(cx))?;
+            } else if on_eof == OnEof::CloseIfTimedOut(Awaited::Commit) && self.input.len() == 0 {
+                ready!(self.stream.poll_read_ready(cx))?;
+                ready!(
+                    commit_delay.get_or_insert_with(|| Box::pin(sleep(COMMIT_READ_DELAY))).as_mut().poll(cx)
+                );
             }
             let Poll::Ready(len) = self.poll_fill(cx)? else {
                 if self.has_request_to_drop(on_eof) {

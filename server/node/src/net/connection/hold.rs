@@ -199,7 +199,7 @@ impl<'a> Connection<'a> {
             let mut notices = Vec::new();
             client.take_notices(&mut notices);
             self.socket.send(&mut notices)?;
-            self.socket.flush_or_run_ahead().await?;
+            Box::pin(self.socket.flush_or_run_ahead()).await?;
             client.set_pending_output(replies.len());
         };
         client.set_held(false);
@@ -238,7 +238,7 @@ async fn replicate(thread: &Thread, reign: Option<&Reign>, client: u64, held: &H
     let turn = async {
         if let Some(bytes) = paced() {
             thread.waiting.hurry();
-            reign.pacing.await_turn(log, client, bytes).await;
+            Box::pin(reign.pacing.await_turn(log, client, bytes)).await;
         }
     };
     let judged = poll_fn(|cx| match &held.stake {
@@ -268,7 +268,7 @@ async fn store(disk: &Disk, held: &Held) -> bool {
     let ticket = disk.log.ticket();
     // The connections that are ready run their commands first, and share the write.
     let_others_read().await;
-    disk.commit(ticket, held.has_write()).await
+    Box::pin(disk.commit(ticket, held.has_write())).await
 }
 
 #[cfg(test)]
