@@ -283,6 +283,11 @@ fn a_stalled_member_leaves_although_it_answers() {
     group.decide();
     group.pass(100);
     assert_eq!(group.proposed, [], "it does not join while it is stalled");
+    group.cut.insert(2);
+    let before = group.committed(1);
+    group.append(1, 10);
+    assert_eq!(group.committed(1), before + 10, "nor is it waited for");
+    group.cut.remove(&2);
     group.members.get_mut(&1).expect("the primary").set_stalled(grant(2), false);
     group.pass(100);
     assert!(matches!(group.proposed.as_slice(), [(1, _, Change::Grow { .. })]), "{:?}", group.proposed);

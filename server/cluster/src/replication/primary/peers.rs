@@ -171,7 +171,7 @@ impl Peer {
 
     /// Whether it has caught up, and goes on doing so.
     pub(super) fn may_join(&self, now: Time, commit: ReplicationOffset, timings: &Timings) -> bool {
-        !self.is_stalled && self.keeps_up(now, timings) && self.acked.is_some_and(|acked| acked >= commit)
+        self.keeps_up(now, timings) && self.acked.is_some_and(|acked| acked >= commit)
     }
 
     /// Whether it has synced what it caught up on, and `durable`. Those writes are old: a power failure must not take them.
@@ -187,7 +187,10 @@ impl Peer {
     /// Whether it is behind by no more than is on its way.
     pub(super) fn keeps_up(&self, now: Time, timings: &Timings) -> bool {
         let recent = |at: Option<Time>| at.is_some_and(|at| now.since(at) < timings.shrink_ms);
-        self.stage == Stage::Streaming && recent(self.covered) && recent(self.promised.map(|(sent, _)| sent))
+        self.stage == Stage::Streaming
+            && !self.is_stalled
+            && recent(self.covered)
+            && recent(self.promised.map(|(sent, _)| sent))
     }
 }
 
