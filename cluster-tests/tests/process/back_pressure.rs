@@ -22,6 +22,7 @@ struct Shard {
 
 impl Shard {
     /// At both levels, on the primary's own port and on another node's proxy port.
+    #[expect(clippy::print_stderr, reason = "a failed test shows its variant")]
     fn for_each(test: impl Fn(&Self)) {
         for (level, is_proxied) in [("insync", false), ("insync", true), ("async", false), ("async", true)] {
             eprintln!("{level}, proxied: {is_proxied}");

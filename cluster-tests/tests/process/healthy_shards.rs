@@ -250,7 +250,8 @@ fn large_writes_wait_within_the_memory_limit_and_reads_do_not() {
 fn a_reply_that_is_paced_becomes_an_error_when_the_primary_is_cut_off() {
     simulate!();
     let [primary, replica, third] = shard(&["--cluster-durability", "async"]);
-    let links = [primary.link_to(&replica), primary.link_to(&third)];
+    // Both ways: a replica that closed its link would lift the limit, and the lease may still allow the reply then.
+    let links = [primary.link_to(&replica), primary.link_to(&third), replica.link_to(&primary)];
     links[0].shape(Duration::ZERO, Some(4 * MB as u64));
     thread::scope(|threads| {
         let waiting = threads.spawn(|| {
