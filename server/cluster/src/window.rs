@@ -104,13 +104,6 @@ impl Window {
         self.sizes[0].max(self.sizes[1]).min(max).min(WINDOW_MAX).max(self.min)
     }
 
-    /// The size with the longest queue. It leaves room for bursts, and for a receiver that waits for a core.
-    pub(crate) fn with_longest_queue(&self, max: u64) -> u64 {
-        let measured = self.confirmed_at.map_or(0, |_| self.sizes[0].max(self.sizes[1]));
-        let size = measured.saturating_mul(self.round_trip_ms + QUEUE_MAX_MS) / self.target_ms();
-        size.min(max).min(WINDOW_MAX).max(self.min)
-    }
-
     pub(crate) fn round_trip_ms(&self) -> u64 {
         self.round_trip_ms
     }

@@ -122,7 +122,7 @@ impl Flow {
 
     /// How many bytes an in-sync replica may lack before writers are paced, if memory allows `max`.
     pub fn window(&self, max: u64) -> u64 {
-        self.window.with_longest_queue(max)
+        self.window.size(max)
     }
 
     /// The link's shortest recent round trip.

@@ -1,6 +1,6 @@
 //! Sets the write limit, and has the log keep what replicas lack.
 //!
-//! An in-sync replica may lack the window of its link, with the longest queue. For a joining one, its session's [`Flow`](nuthatch_cluster::replication::flow::Flow) decides.
+//! An in-sync replica may lack the window of its link. For a joining one, its session's [`Flow`](nuthatch_cluster::replication::flow::Flow) decides.
 
 use nuthatch_cluster::replication::Role;
 use nuthatch_cluster::replication::pacing::Limit;
