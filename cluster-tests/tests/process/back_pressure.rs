@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use nuthatch_harness::data::text;
 use nuthatch_harness::simulation::Link;
-use nuthatch_harness::{Connection, Server, eventually};
+use nuthatch_harness::{Cluster, Connection, Kind, Server, Shape, eventually};
 
-use crate::single_layout;
+use crate::{memcached, single_layout};
 
 const MB: usize = 1_000_000;
 
@@ -96,6 +96,30 @@ fn a_blocking_pop_behind_a_held_reply_takes_nothing_for_a_client_that_has_left()
     thread::sleep(Duration::from_millis(100));
     assert_eq!(primary.last_reply(&["CLIENT DURABILITY async", "LPUSH jobs invoice", "LLEN jobs"]), ":1");
     replica.signal("CONT");
+}
+
+#[test]
+fn a_memcached_client_that_has_left_undoes_no_write_and_keeps_its_silent_ones() {
+    simulate!();
+    let shape = Shape::Sharded { shards: 1, replicas: 2 };
+    let options = "--cluster-failover-timeout 10000";
+    let nodes: [Server; 3] =
+        Cluster::start_with(shape, |_| memcached::stopped(Kind::Node, options)).into_array();
+    for (entry, suffix, expected) in [(0, "", "1"), (0, " noreply", "2"), (2, "", "1"), (2, " noreply", "2")]
+    {
+        nodes[1].signal("STOP");
+        let mut client = memcached::connect(&nodes[entry]);
+        client.send("set order 0 0 1\r\n1\r\n");
+        thread::sleep(Duration::from_millis(30));
+        client.send(format!("set order 0 0 1{suffix}\r\n2\r\n"));
+        thread::sleep(Duration::from_millis(200));
+        drop(client);
+        thread::sleep(Duration::from_millis(100));
+        nodes[1].signal("CONT");
+        thread::sleep(Duration::from_millis(200));
+        let mut reader = memcached::connect(&nodes[0]);
+        assert_eq!([reader.say("mg order v"), reader.line()], ["VA 1", expected], "node {entry}{suffix}");
+    }
 }
 
 #[test]

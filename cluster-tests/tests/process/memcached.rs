@@ -21,7 +21,7 @@ use crate::subcommands::{nuthatch, succeed};
 const LOW: &str = "b";
 const HIGH: &str = "a";
 
-fn stopped(kind: Kind, options: &str) -> Server {
+pub(crate) fn stopped(kind: Kind, options: &str) -> Server {
     let line = format!("--memcached-port {} {options}", free_port());
     Server::stopped(kind, SERVER, &Vec::from_iter(line.split_whitespace()))
 }

@@ -117,9 +117,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Whether the client reads a reply to each request, so that closing after a silence means a timeout. Memcached has `noreply`.
+    /// Whether the client reads a reply to each request, so that closing after a silence means a timeout. The Memcached translator
+    /// hides the close while a `noreply` write is pending.
     pub(crate) fn awaits_replies(&self) -> bool {
-        self.replies == Replies::On && !self.client.listener.is_memcached()
+        self.replies == Replies::On
     }
 
     /// The state in which the connection's suspended script goes on.
