@@ -9,7 +9,7 @@ use nuthatch_tls::authority::{Authority, server_options};
 use super::{Bench, output};
 use crate::cluster;
 use crate::load::{Data, GET, Load, SET, Scenario, Target, scenario};
-use crate::server::{Server, ServerSpec, cpu_nanoseconds};
+use crate::server::{Server, ServerSpec, connect, cpu_nanoseconds};
 
 const KEY: &str = "key:__rand_int__";
 const MGET: &[&str] = &["MGET", KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY, KEY];
@@ -184,6 +184,16 @@ pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
             bench.load(&[Target::direct(&without[..1]), Target::direct(&with[..1])], &scenario)?;
         }
     }
+    let leaving = scenario("leaving-set16", SET, 16, 16.0).timed();
+    if bench.wants(&[leaving.name]) {
+        let nodes = cluster::start(bench.subject(), &bench.both_cpus, 1, 1)?;
+        nodes[0].wait_for("SET ready 1", |reply| reply == "OK")?;
+        let load = bench.options.load;
+        let run = || load.run(&Target::direct(&nodes[..1]), &leaving);
+        bench.measure([leaving.name], "µs", &[0, 50], |&count| {
+            Ok([beside_leaving_clients(&nodes[0], count, run)?])
+        })?;
+    }
     for (scenario, command) in [
         (get16("hotkeys-get16"), "HOTKEYS START METRICS 2 CPU NET"),
         (
@@ -203,6 +213,28 @@ pub(super) fn overhead(bench: &Bench) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Runs `work` while so many clients write, wait for a job, time out and connect again.
+fn beside_leaving_clients<T: Send>(
+    server: &Server,
+    count: usize,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    thread::scope(|threads| {
+        let worker = threads.spawn(work);
+        while !worker.is_finished() {
+            let mut clients = Vec::new();
+            for _ in 0..count {
+                let mut client = connect(server.port)?;
+                client.send("SET heartbeat 1\r\nBRPOP jobs 0\r\n");
+                clients.push(client);
+            }
+            thread::sleep(Duration::from_millis(100));
+        }
+        server.wait_for("INFO clients", |info| info.contains("\nblocked_clients:0"))?;
+        worker.join().map_err(|_| io::Error::other("the load has panicked"))?
+    })
 }
 
 pub(super) fn bullmq(bench: &Bench) -> io::Result<()> {
