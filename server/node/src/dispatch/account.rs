@@ -125,8 +125,8 @@ impl Account<'_> {
             return;
         }
         self.count_call(spec, reply, begin);
-        self.count_traffic(spec, args, reply.since(begin));
         if self.tally.counted {
+            self.count_traffic(spec, args, reply.since(begin));
             self.show(spec, args, Sender::Client);
         }
         if flow == Flow::Pending && self.session.wait.has_deferral(Deferral::is_timed_later) {
@@ -200,18 +200,18 @@ impl Account<'_> {
     }
 
     /// Counts a client's command that was run and its reply towards their slot, if that is asked for, and notes large ones.
-    #[inline]
+    #[inline(always)]
     fn count_traffic(&self, spec: &CommandSpec, args: Args<'_>, reply: &[u8]) {
-        if self.tally.counted && self.env.thread.counters.sampler.is_request_due() {
+        if self.env.thread.counters.sampler.is_request_due() {
             sampling::sample_request(self.env.thread, self.env.now, spec, args);
         }
-        if self.tally.counted && sampling::is_due(self.env.thread, Metric::Net) {
+        if sampling::is_due(self.env.thread, Metric::Net) {
             sampling::track(self.env.thread, Metric::Net, spec, args, length(args) + reply.len() as u64);
         }
-        if may_be_large(self.settings, args, reply) && self.tally.counted {
+        if may_be_large(self.settings, args, reply) {
             note_sizes(self.env.thread, self.settings, &self.session.client, args, reply);
         }
-        if self.settings.slot_stats && self.tally.counted {
+        if self.settings.slot_stats {
             charge(
                 self.env.thread,
                 spec,

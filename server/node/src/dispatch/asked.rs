@@ -23,6 +23,8 @@ pub(super) struct Asked {
     pub(super) has_elements: bool,
     /// Whether it is on data or a script, and may have keys that [`Self::slot`] does not tell of.
     pub(super) has_more_keys: bool,
+    /// Whether it is a command on data that always has one key.
+    pub(super) has_one_key: bool,
 }
 
 /// Where a request has its first key.
@@ -45,6 +47,7 @@ impl Asked {
         is_quick: true,
         has_elements: false,
         has_more_keys: false,
+        has_one_key: false,
     };
 
     pub(super) fn of(args: Args<'_>) -> Self {
@@ -63,6 +66,8 @@ impl Asked {
             has_elements: spec
                 .is_some_and(|spec| matches!(spec.group, Group::Hash | Group::Set | Group::SortedSet)),
             has_more_keys: spec.is_some_and(|spec| uses_keys(spec) && !spec.has_one_key()),
+            has_one_key: spec
+                .is_some_and(|spec| matches!(spec.handler, Handler::Data(_)) && spec.has_one_key()),
         }
     }
 

@@ -173,7 +173,7 @@ impl Ledger {
     }
 
     /// Notes a reply; `offset`: up to where the log tells of what it says, none if it will when the batch is over.
-    #[inline]
+    #[inline(always)]
     fn note(&mut self, part: Part, offset: impl FnOnce() -> Option<ReplicationOffset>) {
         self.parts.push(part);
         let Some(stake) = &mut self.stake else { return };

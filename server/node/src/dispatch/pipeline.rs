@@ -381,7 +381,7 @@ impl Batch<'_> {
             self.session.multi.queue.is_none() && self.tally.failure.is_none() && begin < replies.len();
         match request.spec {
             // What nearly every request comes to.
-            Some(spec) if has_run && matches!(spec.handler, Handler::Data(_)) && spec.has_one_key() => {
+            Some(spec) if has_run && request.has_one_key => {
                 let tap = &self.env.thread.tap;
                 self.engine.ledger.enter_done(spec, begin..replies.len(), || tap.seen(request.slot));
             }

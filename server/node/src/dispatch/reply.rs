@@ -73,7 +73,7 @@ pub(super) fn forbid_retry(reply: &mut ReplyWriter<'_>, begin: Mark) {
 }
 
 /// Ends the reply of a client's command.
-#[inline]
+#[inline(always)]
 pub(super) fn complete(
     env: &Env<'_>,
     session: &Session,

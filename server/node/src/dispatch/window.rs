@@ -40,6 +40,8 @@ pub(crate) struct Request {
     pub(super) plain: Option<DataCommand>,
     /// Whether it takes the same time however much data there is.
     pub(super) is_quick: bool,
+    /// Whether it is a command on data that always has one key.
+    pub(super) has_one_key: bool,
     /// The slot of its first key.
     pub(crate) slot: Slot,
     /// Where the next request begins.
@@ -60,10 +62,20 @@ impl Request {
     #[inline]
     fn new(asked: &Asked, slot: Slot, encoded: Range<usize>, spans: Range<usize>) -> Self {
         let place = |n: usize| u32::try_from(n).expect("a request's arguments stay below 4 GiB");
-        let &Asked { spec, plain, is_quick, .. } = asked;
+        let &Asked { spec, plain, is_quick, has_one_key, .. } = asked;
         let (first_span, spans) = (place(spans.start), place(spans.len()));
         let Range { start, end } = encoded;
-        Self { spec, plain, is_quick, slot, end, encoded: (end - start) as u32, first_span, spans }
+        Self {
+            spec,
+            plain,
+            is_quick,
+            has_one_key,
+            slot,
+            end,
+            encoded: (end - start) as u32,
+            first_span,
+            spans,
+        }
     }
 
     /// The bytes that a short request came as, unless it is an inline one.
