@@ -28,6 +28,7 @@ pub(crate) mod reclaim;
 pub(crate) mod slabs;
 pub(crate) mod supervisor;
 mod system_memory;
+pub(crate) mod tasks;
 pub(crate) mod timer;
 pub(crate) mod workers;
 

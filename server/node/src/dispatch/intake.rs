@@ -10,9 +10,7 @@
 //!
 //! Neighbours: `connection` reads and runs, `dispatch/window` finds the key.
 
-use std::future::poll_fn;
 use std::ops::Range;
-use std::task::Poll;
 
 use nuthatch_engine::{Engine, Trail};
 
@@ -70,20 +68,6 @@ impl Intake {
             self.bytes.clear();
         }
     }
-}
-
-/// Puts the task behind those that are ready now. Unlike `yield_now` it does not have the runtime look for more of them
-/// first.
-pub(crate) async fn let_others_read() {
-    let mut behind = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut behind, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 #[cfg(test)]

@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
-use super::intake::let_others_read;
 use crate::clients::users::Login;
 use crate::sys::clock;
+use crate::sys::tasks::let_others_read;
 use crate::telemetry::totals::Total;
 
 /// How long queued users run between two polls of the network. A longer pipeline is interrupted.

@@ -37,7 +37,6 @@ use crate::clients::users::Credential;
 use crate::clients::users::{LoginError, MEMCACHED_USER};
 use crate::clients::{Client, Limit};
 use crate::dispatch::gather::LastRound;
-use crate::dispatch::intake::let_others_read;
 use crate::dispatch::shedding::Load;
 use crate::dispatch::thread::{READ_LEN, REPLIES_MAX, Scratch, Thread};
 use crate::dispatch::{Batch, Deferred, Turn};
@@ -47,6 +46,7 @@ use crate::state::outwait_scripts;
 use crate::state::session::Session;
 use crate::sys::clock;
 use crate::sys::memory::Exempt;
+use crate::sys::tasks::let_others_read;
 use crate::telemetry::totals::Total;
 use crate::transport::pipe::Pipe;
 use crate::transport::stream::{Accepted, Stream};
@@ -200,7 +200,7 @@ impl<'a> Connection<'a> {
             }
             let turn = self.next_turn().await?;
             if !self.may_send() {
-                Box::pin(self.hold()).await?;
+                self.hold().await?;
             }
             if self.has_unsaved_flush() {
                 Box::pin(self.hold_for_flush()).await?;

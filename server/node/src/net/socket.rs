@@ -352,6 +352,15 @@ impl<'a> Socket<'a> {
         self.output.is_empty() && !self.stream.has_unsent()
     }
 
+    /// Whether nothing is to be read or written. If so, the task is woken when the client sends something.
+    #[inline]
+    pub(super) fn is_quiet(&self, cx: &mut Context<'_>) -> bool {
+        self.is_flushed()
+            && self.input.len() == 0
+            && !self.client.is_killed()
+            && self.stream.poll_read_ready(cx).is_pending()
+    }
+
     /// Waits until the client has taken its replies. As long as it takes some it is not idle.
     #[cold]
     pub(super) async fn flush(&mut self) -> Result<(), Closed> {

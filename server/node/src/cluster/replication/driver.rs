@@ -614,6 +614,16 @@ impl Core {
         true
     }
 
+    /// The same without sending, so that further records can join those that wait.
+    pub(super) fn take_acks(&mut self) -> bool {
+        self.read_links();
+        if self.has_outputs() {
+            return false;
+        }
+        self.publish();
+        true
+    }
+
     /// Says how things stand: to those who look, to the metadata thread, and last to those who are woken by it.
     pub(super) fn publish(&mut self) {
         self.throttle_writers();

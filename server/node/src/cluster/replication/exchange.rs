@@ -11,6 +11,7 @@ use std::cell::{Ref, RefCell, RefMut};
 use std::future::poll_fn;
 use std::io;
 use std::net::TcpStream;
+use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
@@ -21,16 +22,24 @@ use parking_lot::Mutex;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
+use tokio::task::yield_now;
 
 use super::driver::Core;
 use crate::cluster::shard::Replication;
-use crate::cluster::shard::waiting::Waiting;
+use crate::cluster::shard::waiting::{Demand, Waiting};
+use crate::sys::tasks::let_others_read;
 
 /// How many exchanges an IO thread does in a row for other threads. Its own clients wait meanwhile.
 const ROUNDS_MAX: usize = 4;
 
 /// A thread stops watching after so many events in a row at which none of its replies waited.
 const IDLE_EVENTS_MAX: u32 = 4;
+
+/// How often a thread looks for further requests before it sends the log.
+const GATHER_POLLS_MAX: usize = 8;
+
+/// It looks only while so many connections wait. A lone client sends no more, and a larger group gains little.
+const GATHER_WHILE_WAITING: Range<usize> = 2..64;
 
 thread_local! {
     /// The replication thread's core, for its runtime's hooks, which must be `Send`.
@@ -137,6 +146,24 @@ fn poll_watches(watches: &mut Vec<Watch>, cx: &mut Context<'_>) -> bool {
     has_event
 }
 
+/// What has happened since an IO thread last looked.
+#[derive(Debug, Clone, Copy)]
+struct News {
+    /// Something has arrived on a link.
+    has_event: bool,
+    demand: Demand,
+}
+
+impl News {
+    fn poll(waiting: &Waiting, watches: &mut Vec<Watch>, cx: &mut Context<'_>) -> Self {
+        Self { has_event: poll_watches(watches, cx), demand: waiting.take_demand(cx.waker()) }
+    }
+
+    fn is_empty(self) -> bool {
+        !self.has_event && self.demand == Demand::None
+    }
+}
+
 /// Where the threads meet.
 pub(crate) struct Exchange {
     replication: Arc<Replication>,
@@ -173,22 +200,43 @@ impl Exchange {
         let mut watches = Vec::new();
         let mut idle_events = 0;
         loop {
-            let is_hurried = poll_fn(|cx| {
-                let has_event = poll_watches(&mut watches, cx);
-                let is_hurried = waiting.take_hurry(cx.waker());
-                if has_event || is_hurried { Poll::Ready(is_hurried) } else { Poll::Pending }
+            let news = poll_fn(|cx| {
+                let news = News::poll(waiting, &mut watches, cx);
+                if news.is_empty() { Poll::Pending } else { Poll::Ready(news) }
             })
             .await;
-            if is_hurried {
+            let has_demand = self.gather(waiting, &mut watches, news).await != Demand::None;
+            if has_demand {
                 self.watch_all(&mut watches);
                 self.replication.reign.note_hurry();
             }
-            idle_events = if is_hurried || !waiting.is_empty() { 0 } else { idle_events + 1 };
-            self.exchange();
+            idle_events = if has_demand || waiting.len() > 0 { 0 } else { idle_events + 1 };
+            self.exchange(Core::exchange);
             if idle_events >= IDLE_EVENTS_MAX {
                 watches.clear();
             }
         }
+    }
+
+    /// The group commit: releases what is confirmed and runs what has arrived, for as long as that brings more writes. It never
+    /// sleeps. Returns the highest demand.
+    async fn gather(&self, waiting: &Waiting, watches: &mut Vec<Watch>, mut news: News) -> Demand {
+        let mut demand = news.demand;
+        for _ in 0..GATHER_POLLS_MAX {
+            let may_grow = !news.is_empty() && GATHER_WHILE_WAITING.contains(&waiting.len());
+            if !may_grow || demand == Demand::Now {
+                break;
+            }
+            if news.has_event {
+                self.exchange(Core::take_acks);
+            }
+            // The first has the runtime poll the sockets. Requests that were read then run behind the others.
+            yield_now().await;
+            let_others_read().await;
+            news = poll_fn(|cx| Poll::Ready(News::poll(waiting, watches, cx))).await;
+            demand = demand.max(news.demand);
+        }
+        demand
     }
 
     fn watch_all(&self, watches: &mut Vec<Watch>) {
@@ -200,13 +248,13 @@ impl Exchange {
         }
     }
 
-    fn exchange(&self) {
+    fn exchange(&self, step: fn(&mut Core) -> bool) {
         self.is_due.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         for _ in 0..ROUNDS_MAX {
             let Some(mut lent) = self.core.try_lock() else { return };
             self.is_due.store(false, Ordering::SeqCst);
-            if !lent.as_mut().is_some_and(|core| core.exchange()) {
+            if !lent.as_mut().is_some_and(|core| step(core)) {
                 break;
             }
             drop(lent);

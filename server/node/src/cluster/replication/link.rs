@@ -35,8 +35,9 @@ use tokio::time::{sleep, timeout};
 use self::parts::Parts;
 use self::rounds::Rounds;
 use super::applier::PATIENCE;
-use super::driver::{Core, Shares, settle, step};
+use super::driver::{Core, Shares, step};
 use super::lease::leased_frame;
+use super::report::report;
 use super::timed_frame::loaded_position;
 use super::wire;
 use crate::clients::pause::Switch;
@@ -415,17 +416,15 @@ fn take_append(core: &Shares, append: ReplicationAppend, rounds: &mut Rounds) ->
         core.link.as_ref().is_some_and(|link| link.copying.is_none())
     };
     step(core, Input::Message(Message::Append(header)));
-    let is_resting = {
-        let core = &mut *core.borrow_mut();
-        core.records.1 = Bytes::new();
-        if let Some(link) = &mut core.link {
-            link.whole |= whole;
-        }
-        core.ticks.is_resting()
-    };
+    let core = &mut *core.borrow_mut();
+    core.records.1 = Bytes::new();
+    if let Some(link) = &mut core.link {
+        link.whole |= whole;
+    }
     // The next tick is too far away to say that reads are still good.
-    if is_resting {
-        settle(core);
+    if core.ticks.is_resting() {
+        report(core);
+        core.check_rest();
     }
     Ok(())
 }

@@ -4,11 +4,11 @@
 //! between tasks of one thread. A connection is here once for each offset that it waits for, so the list is as long as there
 //! are connections.
 //!
-//! They ask for replicas together too ([`Waiting::hurry`]): whoever has a request to run at that moment runs it first, and all go with
+//! They ask for replicas together too ([`Demand`]): whoever has a request to run at that moment runs it first, and all go with
 //! the same message. Each message costs as much as some hundred writes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
@@ -23,13 +23,39 @@ use super::reign::{Bell, Reign, Threshold};
 pub(crate) struct Waiting {
     /// None on a node that is in no cluster.
     bell: Option<Arc<Bell>>,
-    /// For each [`Threshold`], by the offset that is waited for and the client.
-    connections: [RefCell<BTreeMap<(ReplicationOffset, u64), Waker>>; 2],
+    /// For each [`Threshold`].
+    connections: [RefCell<Queue>; 2],
     alarms: Cell<u64>,
-    /// One of them needs the log to be sent.
-    is_hurried: Cell<bool>,
-    /// The task that sends it.
+    demand: Cell<Demand>,
+    /// The task that sends the log.
     sender: RefCell<Option<Waker>>,
+}
+
+/// How soon a thread's connections need the log to be sent.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cluster) enum Demand {
+    #[default]
+    None,
+    /// Requests that have arrived may run first.
+    Soon,
+    /// Much has gathered.
+    Now,
+}
+
+/// Sorted by the offset that is waited for and the client. Nearly every new entry is the last.
+#[derive(Debug, Default)]
+struct Queue(VecDeque<((ReplicationOffset, u64), Waker)>);
+
+impl Queue {
+    fn insert(&mut self, key: (ReplicationOffset, u64), waker: &Waker) {
+        if self.0.back().is_none_or(|(last, _)| *last < key) {
+            return self.0.push_back((key, waker.clone()));
+        }
+        match self.0.binary_search_by_key(&key, |(key, _)| *key) {
+            Ok(index) => self.0[index].1.clone_from(waker),
+            Err(index) => self.0.insert(index, (key, waker.clone())),
+        }
+    }
 }
 
 impl Waiting {
@@ -53,33 +79,37 @@ impl Waiting {
         if is_unsent {
             reign.note_awaits_sending();
         }
-        self.connections[threshold as usize].borrow_mut().insert((stake.offset, client), waker.clone());
+        self.connections[threshold as usize].borrow_mut().insert((stake.offset, client), waker);
         if let Some(bell) = &self.bell {
             bell.want(threshold, stake.offset);
         }
-        self.hurry();
+        self.raise_demand(Demand::Soon);
         // It may have come true between the look and the wish.
         decided()
     }
 
     /// Has the thread send the log, after the tasks that are ready now.
     pub(crate) fn hurry(&self) {
-        if !self.is_hurried.replace(true)
+        self.raise_demand(Demand::Now);
+    }
+
+    fn raise_demand(&self, demand: Demand) {
+        if self.demand.replace(self.demand.get().max(demand)) == Demand::None
             && let Some(sender) = &*self.sender.borrow()
         {
             sender.wake_by_ref();
         }
     }
 
-    /// Whether [`Self::hurry`] was called since this was last asked. Only the task of that waker asks.
-    pub(in crate::cluster) fn take_hurry(&self, waker: &Waker) -> bool {
+    /// The highest demand since this was last asked. Only the task of that waker asks.
+    pub(in crate::cluster) fn take_demand(&self, waker: &Waker) -> Demand {
         self.sender.borrow_mut().get_or_insert_with(|| waker.clone());
-        self.is_hurried.take()
+        self.demand.take()
     }
 
-    /// Whether no connection waits.
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
-        self.connections.iter().all(|connections| connections.borrow().is_empty())
+    /// How many connections wait.
+    pub(in crate::cluster) fn len(&self) -> usize {
+        self.connections.iter().map(|connections| connections.borrow().0.len()).sum()
     }
 
     /// Wakes those who waited for an offset that is confirmed, or all if something else has changed.
@@ -87,16 +117,18 @@ impl Waiting {
         let alarms = reign.alarms();
         let is_alarm = self.alarms.replace(alarms) != alarms;
         for threshold in Threshold::ALL {
-            let mut connections = self.connections[threshold as usize].borrow_mut();
-            while let Some(first) = connections.first_entry() {
-                if !is_alarm && first.key().0 > reign.offset_of(threshold) {
-                    bell.want(threshold, first.key().0);
+            let Queue(connections) = &mut *self.connections[threshold as usize].borrow_mut();
+            while let Some(&((offset, _), _)) = connections.front() {
+                if !is_alarm && offset > reign.offset_of(threshold) {
+                    bell.want(threshold, offset);
                     // As above.
-                    if first.key().0 > reign.offset_of(threshold) {
+                    if offset > reign.offset_of(threshold) {
                         break;
                     }
                 }
-                first.remove().wake();
+                if let Some((_, waker)) = connections.pop_front() {
+                    waker.wake();
+                }
             }
         }
     }

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
-use nuthatch_cluster::replication::answer::{Stake, Verdict};
+use nuthatch_cluster::replication::answer::{Stake, UNKNOWN, Verdict};
 use nuthatch_engine::Outcome;
 use nuthatch_proto::ids::ReplicationOffset;
 use nuthatch_proto::resp::Attachments;
@@ -24,6 +24,13 @@ use crate::effects::disk::Disk;
 use crate::net::socket::{Awaited, OnEof};
 use crate::ops::save;
 use crate::state::deferral::Deferral;
+
+/// The replies of a turn, while other connections use the thread's buffers.
+struct Kept {
+    held: Option<Held>,
+    replies: Vec<u8>,
+    attached: Attachments,
+}
 
 impl<'a> Connection<'a> {
     fn reign(&self) -> Option<&'a Reign> {
@@ -77,38 +84,82 @@ impl<'a> Connection<'a> {
     }
 
     /// Waits until the replies of the turn may be sent, or errors in their place.
-    #[cold]
+    #[inline]
     pub(super) async fn hold(&mut self) -> Result<(), Closed> {
-        let (held, mut replies, mut attached) = {
-            let mut scratch = self.thread.scratch.borrow_mut();
-            let (effects, ledger) = (&self.thread.node.effects, &mut scratch.engine.ledger);
-            // Waiting only for the file needs none of the records on other threads' lanes.
-            let needs_all = ledger.stake().is_some() || effects.disk.is_strict();
-            let end = if needs_all { effects.log.end() } else { effects.log.tip() };
-            let held = ledger.take(end, self.thread.tap.logged());
-            let is_long = scratch.replies.len() > REPLIES_MAX;
-            let replies = if is_long { mem::take(&mut scratch.replies) } else { scratch.replies.clone() };
-            scratch.replies.clear();
-            (held, replies, mem::take(&mut scratch.engine.attachments))
+        let mut kept = self.take_replies();
+        if !self.is_confirmed_at_once(&kept).await {
+            Box::pin(self.hold_kept(&mut kept)).await?;
+        }
+        // Nobody else's are there: the others have sent theirs before they let this task run.
+        let mut scratch = self.thread.scratch.borrow_mut();
+        scratch.engine.attachments = kept.attached;
+        let buffer = &mut scratch.replies;
+        if kept.replies.len() > buffer.capacity() {
+            *buffer = kept.replies;
+        } else {
+            buffer.extend_from_slice(&kept.replies);
+        }
+        Ok(())
+    }
+
+    fn take_replies(&self) -> Kept {
+        let mut scratch = self.thread.scratch.borrow_mut();
+        let (effects, ledger) = (&self.thread.node.effects, &mut scratch.engine.ledger);
+        // An `insync` batch knows its offset, and waiting only for the file needs none of the records on other threads' lanes.
+        let needs_all = ledger.stake().is_some_and(|stake| !stake.insync) || effects.disk.is_strict();
+        let end = if needs_all { effects.log.end() } else { UNKNOWN };
+        let held = ledger.take(end, self.thread.tap.logged());
+        let is_long = scratch.replies.len() > REPLIES_MAX;
+        let replies = if is_long { mem::take(&mut scratch.replies) } else { scratch.replies.clone() };
+        scratch.replies.clear();
+        Kept { held, replies, attached: mem::take(&mut scratch.engine.attachments) }
+    }
+
+    /// The usual wait, which is only for the commit: the task sleeps once. Whatever else wakes it is left to [`Self::settle`].
+    #[inline]
+    async fn is_confirmed_at_once(&self, kept: &Kept) -> bool {
+        let (Some(reign), Some(Held { stake: Some(stake), .. })) = (self.reign(), &kept.held) else {
+            return false;
         };
+        let Self { thread, socket, session, .. } = self;
+        let effects = &thread.node.effects;
+        let is_paced = || reign.pacing.is_on(effects.log.tip());
+        let waits_for_more = thread.tap.has_fed() || effects.disk.is_logging() || is_paced();
+        let is_short = kept.replies.len() <= REPLIES_MAX && kept.attached.is_empty();
+        let has_other_work = session.client.has_notices() || session.wait.has_deferral(|_| true);
+        if waits_for_more || !is_short || has_other_work {
+            return false;
+        }
+        let mut has_slept = false;
+        session.client.set_held(true);
+        session.client.set_pending_output(kept.replies.len());
+        thread.node.clients.enforce_memory_limit();
+        let verdict = poll_fn(|cx| {
+            if mem::replace(&mut has_slept, true) || !socket.is_quiet(cx) {
+                return Poll::Ready(reign.judge(stake));
+            }
+            thread.waiting.poll(reign, session.client.id, stake, cx.waker())
+        })
+        .await;
+        let may_send = verdict == Verdict::Send && !is_paced();
+        if may_send {
+            session.client.set_held(false);
+            session.client.set_pending_output(0);
+        }
+        may_send
+    }
+
+    #[cold]
+    async fn hold_kept(&mut self, Kept { held, replies, attached }: &mut Kept) -> Result<(), Closed> {
         if self.thread.tap.has_fed() {
             // The connections that are ready run their commands first, and share the write.
             let_others_read().await;
             self.thread.tap.send_feed();
         }
-        if let Some(held) = &held {
-            self.settle(held, &mut replies, &mut attached).await?;
+        match held {
+            Some(held) => self.settle(held, replies, attached).await,
+            None => Ok(()),
         }
-        // Nobody else's are there: the others have sent theirs before they let this task run.
-        let mut scratch = self.thread.scratch.borrow_mut();
-        scratch.engine.attachments = attached;
-        let buffer = &mut scratch.replies;
-        if replies.len() > buffer.capacity() {
-            *buffer = replies;
-        } else {
-            buffer.extend_from_slice(&replies);
-        }
-        Ok(())
     }
 
     /// Whether the replies wait for a FLUSHALL to be saved. A waiting command that would block the snapshot ends first.
