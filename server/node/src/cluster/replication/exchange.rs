@@ -120,6 +120,10 @@ impl Watch {
         endpoint.watchers.fetch_add(1, Ordering::SeqCst);
         Ok(Self { endpoint: Arc::clone(endpoint), socket })
     }
+
+    fn is_only_one(&self) -> bool {
+        self.endpoint.watchers.load(Ordering::SeqCst) == 1
+    }
 }
 
 impl Drop for Watch {
@@ -228,7 +232,9 @@ impl Exchange {
                 break;
             }
             if news.has_event {
-                self.exchange(Core::take_acks);
+                // Another thread's records must not wait for this one, which may be about to run a long command.
+                let is_alone = || watches.iter().all(Watch::is_only_one);
+                self.exchange(|core| if is_alone() { core.take_acks() } else { core.exchange() });
             }
             // The first has the runtime poll the sockets. Requests that were read then run behind the others.
             yield_now().await;
@@ -248,7 +254,7 @@ impl Exchange {
         }
     }
 
-    fn exchange(&self, step: fn(&mut Core) -> bool) {
+    fn exchange(&self, step: impl Fn(&mut Core) -> bool) {
         self.is_due.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         for _ in 0..ROUNDS_MAX {
