@@ -138,12 +138,20 @@ pub(super) async fn digests_match(engine: Arc<Engine>, id: MigrationId, mut sums
 }
 
 fn digest_matches(engine: &Engine, id: MigrationId, sum: &mut MigrationSum) -> bool {
-    let matches = wire::slot(sum.slot).is_ok_and(|slot| {
-        let ours = engine.digest_excerpt(slot, sum.excerpt.take().map(wire::excerpt).as_ref());
-        ours.keys as u64 == sum.keys && ours.digest.to_string() == sum.digest
-    });
+    let excerpt = sum.excerpt.take().map(wire::excerpt);
+    let ours = wire::slot(sum.slot).ok().map(|slot| engine.digest_excerpt(slot, excerpt.as_ref()));
+    let matches =
+        ours.is_some_and(|ours| ours.keys as u64 == sum.keys && ours.digest.to_string() == sum.digest);
     if !matches {
-        tracing::error!(migration = id.0, slot = %sum.slot, "Migrated slot differs from the source");
+        tracing::error!(
+            migration = id.0,
+            slot = %sum.slot,
+            keys = ours.map(|ours| ours.keys),
+            source_keys = sum.keys,
+            database = excerpt.as_ref().map(|part| part.db),
+            within_value = excerpt.is_some_and(|part| part.key.is_some()),
+            "Migrated slot differs from the source"
+        );
     }
     matches
 }
