@@ -586,44 +586,6 @@ impl Core {
         !self.out.is_empty()
     }
 
-    /// Reads acknowledgements, sends what is waited for, and publishes the result. It runs on any thread, takes no slot's lock and
-    /// never waits. Returns false if it has stopped for outputs.
-    pub(super) fn exchange(&mut self) -> bool {
-        let mut has_news = self.read_links();
-        let reign = &self.shared.replication.reign;
-        if !self.has_outputs() && reign.take_hurry() {
-            let awaits_sending = reign.take_awaits_sending();
-            let (backlog_start, end) = self.effects.log.span();
-            self.step_with(|member, out| member.step(now(), Input::Log { end, backlog_start }, out));
-            if awaits_sending {
-                self.send_at_once(end);
-            }
-            self.ticks.was_hurried = true;
-            has_news = true;
-        }
-        let has_listeners =
-            !self.migrations.is_idle() || !self.conversations.values().all(Conversation::is_streaming);
-        if has_news && has_listeners {
-            self.stirred.send_replace(());
-        }
-        if self.has_outputs() {
-            return false;
-        }
-        self.send_streams();
-        self.publish();
-        true
-    }
-
-    /// The same without sending, so that further records can join those that wait.
-    pub(super) fn take_acks(&mut self) -> bool {
-        self.read_links();
-        if self.has_outputs() {
-            return false;
-        }
-        self.publish();
-        true
-    }
-
     /// Says how things stand: to those who look, to the metadata thread, and last to those who are woken by it.
     pub(super) fn publish(&mut self) {
         self.throttle_writers();

@@ -18,13 +18,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::task::{Context, Poll};
 
 use arc_swap::ArcSwap;
+use nuthatch_cluster::replication::Input;
 use parking_lot::Mutex;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
-use super::driver::Core;
+use super::driver::{Core, now};
+use super::serve::Conversation;
 use crate::cluster::shard::Replication;
 use crate::cluster::shard::waiting::{Demand, Waiting};
 use crate::sys::tasks::let_others_read;
@@ -270,5 +272,45 @@ impl Exchange {
             }
         }
         self.replication.reign.wake_sender();
+    }
+}
+
+impl Core {
+    /// Reads acknowledgements, sends what is waited for, and publishes the result. It runs on any thread, takes no slot's lock and
+    /// never waits. Returns false if it has stopped for outputs.
+    pub(super) fn exchange(&mut self) -> bool {
+        let mut has_news = self.read_links();
+        let reign = &self.shared.replication.reign;
+        if !self.has_outputs() && reign.take_hurry() {
+            let awaits_sending = reign.take_awaits_sending();
+            let (backlog_start, end) = self.effects.log.span();
+            self.step_with(|member, out| member.step(now(), Input::Log { end, backlog_start }, out));
+            if awaits_sending {
+                self.send_at_once(end);
+            }
+            self.ticks.was_hurried = true;
+            has_news = true;
+        }
+        let has_listeners =
+            !self.migrations.is_idle() || !self.conversations.values().all(Conversation::is_streaming);
+        if has_news && has_listeners {
+            self.stirred.send_replace(());
+        }
+        if self.has_outputs() {
+            return false;
+        }
+        self.send_streams();
+        self.publish();
+        true
+    }
+
+    /// The same without sending, so that further records can join those that wait.
+    fn take_acks(&mut self) -> bool {
+        self.read_links();
+        if self.has_outputs() {
+            return false;
+        }
+        self.publish();
+        true
     }
 }
