@@ -17,7 +17,10 @@ import dev
 from playwright.sync_api import expect, sync_playwright
 
 from harness import TIMEOUT, Connection, call, free_ports, info, slot_of, wait
+from isolation import isolate
 
+# Chromium fails its requests when any network interface changes, as those of containers do.
+isolate()
 binary, port = sys.argv[1], free_ports(dev.NODES)
 screenshots = sys.argv[2] if len(sys.argv) > 2 else None
 PASSWORD = "sesame"
