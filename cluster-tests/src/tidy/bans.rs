@@ -58,7 +58,7 @@ const MESSAGES: [Ban; 2] = [
 ];
 
 /// The files that may contain `unsafe`, each for a reason that its header argues.
-const UNSAFE_FILES: [&str; 22] = [
+const UNSAFE_FILES: [&str; 20] = [
     // One system call between fork and exec.
     "cluster-tests/harness/src/launch.rs",
     // Calls into the scheduler's preloaded library.
@@ -69,9 +69,6 @@ const UNSAFE_FILES: [&str; 22] = [
     "server/engine/src/value/narrow.rs",
     // One allocation per key, with its value and its deadline.
     "server/engine/src/store/entry.rs",
-    // Slots that are borrowed while they are pinned.
-    "server/engine/src/store/slot/handle.rs",
-    "server/engine/src/store/slot/sparse.rs",
     // One call of zstd that has no safe wrapper.
     "server/engine/src/store/codec.rs",
     // Workers that borrow from their caller.

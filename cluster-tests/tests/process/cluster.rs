@@ -331,6 +331,8 @@ fn memory_that_holds_no_data_is_told_apart() {
     // In a process of its own: nothing else is allocated or freed meanwhile.
     let node = Server::standalone(SERVER, &[]);
     node.ok(&format!("SET k {}", "x".repeat(10_000_000)));
+    // A slot's only key needs no table.
+    node.ok("SET {k}2 x");
     let info = node.run("INFO memory");
     let field = |name: &str| {
         let value = info.lines().find_map(|line| line.strip_prefix(&format!("{name}:")));

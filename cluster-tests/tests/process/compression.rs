@@ -59,7 +59,7 @@ fn counted(server: &Server) -> u64 {
     field("used_memory:").saturating_sub(field("mem_not_counted_for_evict:"))
 }
 
-/// Makes [`counted`] steady. The purge runs on the thread that compresses, and so waits for a training in progress.
+/// Makes [`counted`] steady.
 fn stop_compressing(server: &Server) {
     server.run_all(&["CONFIG SET value-compression no", "MEMORY PURGE"]);
 }

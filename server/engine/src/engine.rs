@@ -1,11 +1,10 @@
 //! The engine: the databases, their locks and gates, and the snapshot that is being taken.
 //!
 //! Shared by all data threads. A command on one slot takes one lock; one on several takes them in ascending order of
-//! (database, slot), so that no two commands wait for each other in a circle. Higher layers add methods to [`Engine`].
+//! slot, so that no two commands wait for each other in a circle. Higher layers add methods to [`Engine`].
 
 pub(crate) mod cursor;
 pub(crate) mod documents;
-pub(crate) mod everywhere;
 pub(crate) mod indexes;
 pub(crate) mod locked;
 pub(crate) mod locking;
@@ -22,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nuthatch_proto::ids::Timestamp;
-use nuthatch_proto::slot::{SLOT_COUNT, Slot};
+use nuthatch_proto::slot::Slot;
 use parking_lot::{Mutex, RwLock};
 
 use crate::base::json_dialect::JsonDialect;
@@ -33,19 +32,20 @@ use crate::engine::locking::Reservations;
 use crate::engine::observer::Observer;
 use crate::engine::snapshot::Snapshot;
 use crate::engine::standstill::{Reach, Seat, Turns};
+use crate::store::cells::Cells;
 use crate::store::context::Context;
-use crate::store::database::Databases;
 use crate::store::effect::Effect;
 use crate::store::key_hash::KeyHash;
 use crate::store::mark::OnBusy;
 use crate::store::module_tuning::ModuleTuning;
 use crate::store::reclaim::Debt;
 use crate::store::shared::Shared;
-use crate::store::slot::{Gate, Place, SlotData, SlotRef};
+use crate::store::slot::{Gate, Place, SlotCell, SlotData, SlotRef};
 use crate::store::table::Table;
 use crate::store::trace::{Action, KeyId};
 use crate::store::tuning::{Tuning, Uses};
 use crate::store::weights::LatestCounts;
+use crate::store::wheels::Wheels;
 
 /// How an engine is made.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +74,9 @@ pub struct DatabaseStats {
     pub keys: usize,
     /// How many of them have a deadline.
     pub expires: usize,
-    /// How long those have left on average, in milliseconds.
+    /// How many are hashes with fields that expire.
+    pub expiring_hashes: usize,
+    /// How long those with a deadline have left on average, in milliseconds.
     pub avg_ttl: u64,
     /// The memory of the tables that its keys are found by, in bytes.
     pub table_bytes: usize,
@@ -91,10 +93,11 @@ pub struct Lazyfree {
 
 /// The data of a node.
 pub struct Engine {
-    pub(crate) databases: Databases,
+    pub(crate) cells: Cells,
+    pub(crate) wheels: Wheels,
     in_cluster: AtomicBool,
     usable_databases: AtomicUsize,
-    /// Read while keys expire or are evicted, written while databases are exchanged; taken before any slot's lock.
+    /// Read while keys are counted for eviction, written while databases are exchanged; taken before any slot's lock.
     pub(crate) swapping: RwLock<()>,
     /// Locked after that, and before any slot.
     pub(crate) eviction_counts: LatestCounts,
@@ -110,8 +113,8 @@ pub struct Engine {
     pub(crate) loading_pause: OnceLock<fn()>,
     /// How many times clients have begun to watch keys or to wait for them.
     attending: AtomicU64,
-    /// The database and slot at which [`Self::count_memory`] goes on.
-    pub(crate) uncounted: Mutex<Option<(usize, usize)>>,
+    /// The slot at which [`Self::count_memory`] goes on.
+    pub(crate) uncounted: Mutex<Option<usize>>,
     pub(crate) spared: spared::Spared,
     catalog: Catalog,
 }
@@ -120,7 +123,8 @@ impl Engine {
     /// An engine without data, all slots open.
     pub fn new(options: EngineOptions) -> Self {
         Self {
-            databases: Databases::new(options.databases),
+            cells: Cells::new(),
+            wheels: Wheels::new(options.databases),
             shared: Shared::new(options.hash_seed, options.databases),
             snapshot: Mutex::new(None),
             followed: AtomicBool::new(false),
@@ -204,7 +208,7 @@ impl Engine {
     /// [`Self::serves`] without a wait for the slot's lock.
     #[inline]
     pub fn is_open(&self, slot: Slot) -> bool {
-        !self.databases.is_shut(slot)
+        !self.cells.is_shut(slot)
     }
 
     /// From now on the receiver of effects hears which command runs, or no longer. To be called while no thread has a
@@ -286,43 +290,42 @@ impl Engine {
         self.attending.fetch_max(number.min(u64::MAX / 2) + 1, Ordering::Relaxed);
     }
 
-    /// The slot at a place, unless it is empty and not allocated.
+    /// A slot in all databases.
+    #[inline]
+    pub(crate) fn cell(&self, slot: Slot) -> &SlotCell {
+        self.cells.get(slot)
+    }
+
+    /// The slot at a place, unless it is known to have no keys there.
     #[inline]
     pub(crate) fn existing_slot(&self, place: Place) -> Option<SlotRef<'_>> {
-        self.databases.existing_slot(place)
+        self.shared.occupancy.contains(place).then(|| self.slot(place))
     }
 
     /// The slot at a place.
     #[inline]
     pub(crate) fn slot(&self, place: Place) -> SlotRef<'_> {
-        self.databases.slot(place)
+        SlotRef { cell: self.cell(place.slot), shared: &self.shared, place }
     }
 
-    /// The databases that were ever used, in ascending order.
+    /// The first database and those that have ever had a key, in ascending order.
     pub fn used_databases(&self) -> impl Iterator<Item = usize> {
-        self.databases.used_from(0).map(|(db, _)| db)
+        self.shared.occupancy.used_from(0)
     }
 
     /// The slots of a database that may have keys, in ascending order from one on.
     pub(crate) fn occupied(&self, db: usize, first: usize) -> impl Iterator<Item = Slot> {
-        let dense = (db == 0).then(|| self.shared.occupied.from(first));
-        let sparse =
-            self.databases.existing(db).filter(|_| db > 0).map(|database| database.slots.from(first));
-        dense.into_iter().flatten().chain(sparse.into_iter().flatten())
+        self.shared.occupancy.slots_from(Some(db), first)
     }
 
-    /// The same for any of some databases.
-    pub(crate) fn occupied_in(&self, databases: impl IntoIterator<Item = usize>) -> Vec<Slot> {
-        let mut is_occupied = vec![false; SLOT_COUNT.into()];
-        for slot in databases.into_iter().flat_map(|db| self.occupied(db, 0)) {
-            is_occupied[slot.index()] = true;
-        }
-        Slot::all().filter(|slot| is_occupied[slot.index()]).collect()
+    /// The same for all databases together.
+    pub(crate) fn occupied_anywhere(&self, first: usize) -> impl Iterator<Item = Slot> {
+        self.shared.occupancy.slots_from(None, first)
     }
 
     /// Opens or shuts a slot in all databases. When this returns, no command runs on a slot that was shut.
     pub fn set_gate(&self, slot: Slot, gate: Gate) {
-        self.outwait_scripts(|| self.databases.set_gate(slot, gate));
+        self.outwait_scripts(|| self.cells.set_gate(slot, gate));
         if gate == Gate::Shut {
             self.tell_observer(|observer| observer.slot_changed(slot));
         }
@@ -330,7 +333,7 @@ impl Engine {
 
     /// Shuts a slot, unless a slow command has it; whether it did.
     pub fn try_shut(&self, slot: Slot) -> bool {
-        let is_shut = self.databases.shut_within(slot, crate::engine::everywhere::PATIENCE);
+        let is_shut = self.cells.shut_within(slot, locking::PATIENCE);
         if is_shut {
             self.tell_observer(|observer| observer.slot_changed(slot));
         }
@@ -357,18 +360,13 @@ impl Engine {
 
     /// How many databases there are.
     pub fn databases(&self) -> usize {
-        self.databases.len()
+        self.shared.occupancy.databases()
     }
 
     /// The databases that statistics list: the usual 16, and all up to the last that was ever used.
     pub fn listed_databases(&self) -> Range<usize> {
         let used = self.used_databases().last().map_or(0, |db| db + 1);
         0..used.max(16).min(self.databases())
-    }
-
-    /// Limits the memory of the slots that large databases other than the first keep for good, because that is faster.
-    pub fn limit_permanent_slots(&self, bytes: usize) {
-        self.databases.defaults.limit_permanent(bytes);
     }
 
     /// How many keys a slot has, as CLUSTER COUNTKEYSINSLOT counts them: those past their deadline too.
@@ -378,10 +376,10 @@ impl Engine {
 
     /// Whether commands run on a slot now.
     pub fn serves(&self, slot: Slot) -> bool {
-        self.databases.gate(slot) == Gate::Open
+        self.cells.gate(slot) == Gate::Open
     }
 
-    /// A slot's data, locked, unless its gate is shut or its database was never used. One that is shut is not waited for.
+    /// A slot's data, locked, unless its gate is shut or it is known to be empty. One that is shut is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'_>> {
         self.report(OnBusy::Wait).open_slot(db, slot)
     }
@@ -398,22 +396,20 @@ impl Engine {
         cx.sink.join();
         let mut tables = Vec::new();
         for db in self.used_databases().filter(|db| databases.contains(db)) {
-            let remove = |(slot, guard)| flush_locked(cx, self, Place { db, slot }, guard);
-            let removed = self.slots(db).filter_map(remove).map(|removed| removed.table);
-            tables.extend(removed.filter(|table| table.len() > 0));
-            self.shared.compression.reset(db);
+            for (slot, mut data) in self.slots(db) {
+                let place = Place { db, slot };
+                let removed = flush_locked(cx, self, place, &mut data).map(|removed| removed.table);
+                tables.extend(removed.filter(|table| table.len() > 0));
+                data.forget_if_empty(&self.shared, place);
+            }
         }
+        self.drop_dictionaries(databases.clone());
+        self.wheels.note_flush();
         let action = if databases.len() == 1 { Action::Flush } else { Action::FlushAll };
         self.shared.trace.push(KeyId::new(0, databases.start), cx.now, action, None, &[]);
         self.shared.reclaim.tables(tables);
         cx.sink.part();
         self.tell_observer(|observer| observer.all_changed());
-        for slot in self.occupied(0, 0).take_while(|_| databases.contains(&0)) {
-            let data = self.slot(Place { db: 0, slot }).force_lock();
-            if data.len() == 0 {
-                self.shared.occupied.forget(slot);
-            }
-        }
     }
 
     /// Removes all keys of all databases, and the indexes that are stored with them; they are freed later. To be called while no thread has a turn.
@@ -426,7 +422,7 @@ impl Engine {
     /// is left to the caller, unless a running snapshot still needs them.
     pub fn flush_slot(&self, cx: &mut Context<'_>, db: usize, slot: Slot) -> Option<Removed> {
         let place = Place { db, slot };
-        let removed = flush_locked(cx, self, place, self.existing_slot(place)?.force_lock())?;
+        let removed = flush_locked(cx, self, place, &mut self.existing_slot(place)?.force_lock())?;
         // The simulation has left out a closed slot since it closed.
         if self.is_open(slot) {
             self.shared.trace.note_bulk_change();
@@ -451,21 +447,7 @@ impl Engine {
 
     /// Has somebody look for the key of that hash when the deadline has passed.
     pub(crate) fn push_hint(&self, cx: &Context<'_>, at: Place, hash: u64, deadline: Timestamp) {
-        if let Some(database) = self.databases.existing(at.db) {
-            database.wheels.push(cx.now, at.slot, hash, deadline);
-        }
-    }
-
-    /// The same for all keys of a slot that are new there.
-    pub(crate) fn push_hints(&self, at: Place, slot: &SlotData) {
-        if let Some(database) = self.databases.existing(at.db).filter(|_| slot.timed() > 0) {
-            database.wheels.request_rebuild(at.slot);
-        }
-    }
-
-    /// What is known of deadlines in a database, if it was ever used.
-    pub(crate) fn wheels(&self, db: usize) -> Option<&crate::store::wheels::Wheels> {
-        self.databases.existing(db).map(|database| &database.wheels)
+        self.wheels.push(cx.now, at, hash, deadline);
     }
 
     /// Gives back the memory of large values that are gone, about so many allocations; how many it freed. If that
@@ -530,7 +512,7 @@ pub(crate) fn flush_locked(
     cx: &mut Context<'_>,
     engine: &Engine,
     place: Place,
-    mut slot: Guard<'_>,
+    slot: &mut SlotData,
 ) -> Option<Removed> {
     let keys = slot.len();
     (keys > 0).then(|| {

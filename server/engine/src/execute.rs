@@ -10,11 +10,10 @@ pub(crate) mod transaction;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
-use nuthatch_proto::command_table::{DataCommand, Flags, KeyspaceCommand};
+use nuthatch_proto::command_table::{DataCommand, KeyspaceCommand};
 use nuthatch_proto::outcome::{ErrorKind, Outcome};
 use nuthatch_proto::resp::{Args, Mark, ReplyWriter};
 use nuthatch_proto::slot::Slot;
-use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
 use crate::command::allocation::announce;
@@ -25,36 +24,11 @@ use crate::engine::{Engine, Refused};
 use crate::store::context::Context;
 use crate::store::effect::Running;
 use crate::store::mark::{Cause, Conflict, Respect};
-use crate::store::slot::{Gate, Place, SlotRef};
+use crate::store::slot::{Gate, Place};
 use crate::store::touched::TouchedKey;
 
 impl Engine {
-    /// Answers a read of slots that do not exist, without allocating them. `None` if it has not.
-    #[inline(never)]
-    fn read_absent(
-        &self,
-        cx: &mut Context<'_>,
-        places: &[Place],
-        command: DataCommand,
-        args: Args<'_>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> Option<Outcome> {
-        let first = places.first().filter(|_| command.spec().flags.contains(Flags::READONLY))?;
-        let empty = places.iter().map(|&place| self.databases.stand_in(place));
-        let empty = empty.collect::<Option<SmallVec<[_; 4]>>>()?;
-        let guards =
-            places.iter().zip(&empty).map(|(&place, slot)| (place, SlotRef::fixed(slot).force_lock()));
-        let guards = SmallVec::<[_; 4]>::from_iter(guards);
-        if guards.iter().any(|(_, guard)| guard.gate == Gate::Shut) {
-            return None;
-        }
-        let mut slots = LockedSlots::many(self, first.db, guards);
-        let outcome = together(command, cx, reply, |cx, reply| answer(command, cx, &mut slots, args, reply));
-        slots.note_reads(cx);
-        Some(outcome)
-    }
-
-    /// The same where somebody attends to keys of the slots or follows all of them: what the command changes is worked
+    /// Runs a command where somebody attends to keys of the slots or follows all of them: what the command changes is worked
     /// off for them.
     #[cold]
     fn execute_attended(
@@ -98,19 +72,12 @@ impl Engine {
     ) -> Result<Outcome, Refused> {
         let first = Place { db, slot };
         let places = command::places(command, args, first, self);
-        if db > 0
-            && (places.is_none() || self.databases.existing(db).is_none())
-            && let Some(outcome) =
-                self.read_absent(cx, places.as_deref().unwrap_or(&[first]), command, args, reply)
-        {
-            return Ok(outcome);
-        }
         let mut slots = match places {
             None => {
                 let Some(guard) = self.slot(first).lock(cx.on_busy, Respect::Nobody) else {
                     return Err(cx.refuse(Conflict(Cause::Slot(first))));
                 };
-                if guard.gate == Gate::Shut {
+                if guard.gate() == Gate::Shut {
                     return Err(Refused { slot });
                 }
                 if guard.is_attended() || guard.mark.excludes(cx.holder) || self.is_followed() {
@@ -249,7 +216,7 @@ pub(crate) fn answer_followed(
 
 /// Copies what a running snapshot still needs. Fails if the command should wait for the memory of those copies.
 #[inline]
-fn preserve(slots: &LockedSlots<'_>, cx: &Context<'_>, command: DataCommand, args: Args<'_>) -> Handled {
+fn preserve(slots: &mut LockedSlots<'_>, cx: &Context<'_>, command: DataCommand, args: Args<'_>) -> Handled {
     slots.engine().preserve_command(slots, cx, command, args, |bytes| announce(cx, bytes, || bytes))
 }
 
@@ -266,7 +233,7 @@ pub(crate) fn settle(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>) {
     // What is given to those who wait changes keys too, and others may wait for these.
     cx.touched.set_noting(true);
     while let Some(TouchedKey { place, key, serves }) = cx.touched.next() {
-        if let Some(slot) = slots.slot_mut(place) {
+        if let Some(slot) = slots.slot(place) {
             slot.touch(&key);
             if serves {
                 waiting::serve(cx, slots, place, &key);

@@ -80,7 +80,7 @@ pub use transfer::piece::{BadPiece, PieceInput};
 pub use transfer::walk::{Progress, Walk};
 pub use upkeep::accounting::DatabaseUsage;
 pub use upkeep::compaction::Compaction;
-pub use upkeep::compression::{CompressionStats, Compressor, Demand, Pressure};
+pub use upkeep::compression::{CompressionStats, Compressor, Demand, Pressure, Training};
 pub use upkeep::defrag::DefragCounts;
 pub use upkeep::eviction::{Among, Chart, Evicted, Eviction, First, KeysInUse};
 pub use upkeep::expiry::Expired;

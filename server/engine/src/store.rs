@@ -1,19 +1,19 @@
-//! The only door to data: databases of 16,384 slots, each slot a table behind its own lock.
+//! The only door to data: 16,384 slots, each behind its own lock, with a table for each database that has keys in it.
 //!
 //! A command never sees a lock. The engine locks the slots of its keys (`engine::locked`) and lends them to the handler, which
 //! reads and changes keys through that loan; so a transaction locks the union of its slots once and runs many handlers.
-//! Locks are always taken in ascending order of (database, slot).
+//! Locks are always taken in ascending order of slot.
 //!
 //! [`slot`] is a slot's lock, gate and counts, [`table`] its hash table, [`entry`] one key with its value and deadline,
-//! [`stamp`] and [`standing`] say when or how often it was used, [`database`] the slots of one database, [`occupied`] which of them may have keys, [`reclaim`]
+//! [`stamp`] and [`standing`] say when or how often it was used, [`cells`] all slots, [`occupied`] which of them may have keys, [`reclaim`]
 //! what is gone and not freed yet.
 
 pub(crate) mod account;
 pub(crate) mod attention;
+pub(crate) mod cells;
 pub(crate) mod codec;
 pub(crate) mod compression;
 pub(crate) mod context;
-pub(crate) mod database;
 pub(crate) mod density;
 pub(crate) mod effect;
 pub(crate) mod entry;

@@ -177,7 +177,7 @@ impl KeysProgress {
                 keys.contains_key(&((slot, Table::point(engine.hash().of(key))), key.into()))
             })
         };
-        self.cursor.read(engine, data.as_deref().filter(|data| data.gate == Gate::Open), |entry| {
+        self.cursor.read(engine, data.as_deref().filter(|data| data.gate() == Gate::Open), |entry| {
             if entry.is_alive(now)
                 && glob::matches(pattern, entry.key(), Case::Sensitive)
                 && !has_changed(entry.key())
@@ -270,6 +270,9 @@ pub(super) fn scan_slot(
     page: &mut Page<'_, '_>,
     options: &ScanOptions<'_>,
 ) -> Option<u64> {
+    if report.engine.existing_slot(place).is_none() {
+        return report.engine.is_open(place.slot).then_some(0);
+    }
     let mut slot = report.open_slot(place.db, place.slot)?;
     let of_kind = |entry: &Entry| options.kind.is_none_or(|kind| is(kind, entry.type_name()));
     let mut dead = Vec::new();

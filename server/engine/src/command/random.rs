@@ -100,7 +100,8 @@ impl Draw {
                 // Finding one in a compact collection is a walk, so one walk serves them all.
                 let walked: Vec<_> =
                     if collection.has_index() { Vec::new() } else { collection.elements().collect() };
-                for _ in 0..count {
+                let begin = reply.mark();
+                for drawn in 1..=count {
                     let element = match walked.get(rng.below(walked.len())) {
                         Some(&element) => Some(element),
                         None => collection.random(rng),
@@ -108,6 +109,7 @@ impl Draw {
                     let Some(element) = element else { break };
                     write(reply, element);
                     if reply.is_cut() {
+                        reply.note_dropped((reply.whole_len(begin) / drawn).saturating_mul(count - drawn));
                         break;
                     }
                     if reply.written() > bound {

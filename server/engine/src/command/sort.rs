@@ -247,13 +247,15 @@ fn write(
     reply: &mut ReplyWriter<'_>,
 ) {
     reply.array(sorted.len() * get.len().max(1));
-    for element in sorted {
+    let begin = reply.mark();
+    for (index, element) in sorted.iter().enumerate() {
         if get.is_empty() {
             reply.bulk(element);
         }
         for pattern in get {
             if reply.is_cut() {
-                return;
+                let each = reply.whole_len(begin) / (index + 1);
+                return reply.note_dropped(each.saturating_mul(sorted.len() - index - 1));
             }
             reply.bulk_or_null(pattern.look_up(cx, slots, element).as_deref());
         }

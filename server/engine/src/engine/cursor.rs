@@ -79,17 +79,17 @@ impl Cursor {
     /// Moves to the first slot from here on that may have keys. `None` at the end.
     pub(crate) fn seek<'e>(&mut self, engine: &'e Engine) -> Option<(Place, SlotRef<'e>)> {
         let end = self.end;
-        for (db, _) in engine.databases.used_from(self.db).take_while(|&(db, _)| db < end) {
+        for db in engine.shared().occupancy.used_from(self.db).take_while(|&db| db < end) {
             if db != self.db {
                 self.move_to(db, self.only.map_or(0, Slot::index));
             }
             let found = engine
                 .occupied(db, self.slot)
-                .take_while(|&slot| self.only.is_none_or(|only| only == slot))
-                .find_map(|slot| Some((slot, engine.existing_slot(Place { db, slot })?)));
-            if let Some((slot, cell)) = found {
+                .next()
+                .filter(|&slot| self.only.is_none_or(|only| only == slot));
+            if let Some(slot) = found {
                 self.move_to(db, slot.index());
-                return Some((Place { db, slot }, cell));
+                return Some((Place { db, slot }, engine.slot(Place { db, slot })));
             }
             self.move_to(db, SLOT_COUNT.into());
         }
@@ -116,6 +116,10 @@ impl Cursor {
         } else {
             self.bucket = bucket;
         }
+    }
+
+    pub(crate) fn skip_database(&mut self) {
+        self.move_to(self.db, SLOT_COUNT.into());
     }
 
     pub(crate) fn skip_slot(&mut self) {

@@ -111,7 +111,7 @@ impl Store for Documents<'_> {
 
     fn is_open(&self, slot: Slot) -> bool {
         match self.open_since {
-            Some(gate_changes) => self.engine.databases.is_open_since(slot, gate_changes),
+            Some(gate_changes) => self.engine.cells.is_open_since(slot, gate_changes),
             None => self.engine.is_open(slot),
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::slot::Slot;
 use nuthatch_search::{Definitions, Error, Extent, Growth, Halt, Index, KeyType, Schema};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -14,7 +15,6 @@ use crate::base::json_dialect::JsonDialect;
 use crate::format::foreign_search::ForeignSearch;
 use crate::format::rdb::file::LoadError;
 use crate::store::indexes::{List, OwnMarks, has_own_marks, take_own_marks};
-use crate::store::meter::Hooks;
 use crate::value::json::Path;
 
 /// The most keys that a writer refreshes at once. Upkeep does the rest.
@@ -158,9 +158,9 @@ impl Engine {
     }
 
     fn set_index_hooks(&self, db: usize, is_on: bool) {
-        self.databases.set_has_indexes(db, is_on);
-        for (_, slot) in self.existing_in(db, 0) {
-            slot.force_lock().hooks.set(Hooks::INDEXES, is_on);
+        self.shared.set_has_indexes(db, is_on);
+        for slot in Slot::all() {
+            self.cell(slot).force_lock().set_indexed(db, is_on);
         }
     }
 
@@ -262,6 +262,6 @@ impl Engine {
 
     /// A number that changes whenever a slot's gate does.
     pub fn gate_changes(&self) -> u64 {
-        self.databases.gate_changes()
+        self.cells.gate_changes()
     }
 }

@@ -1,7 +1,7 @@
 //! The slots a command works on, locked for it beforehand.
 //!
 //! A handler reads and changes keys only through this loan and so never locks. Nearly every command holds exactly one
-//! slot, which costs one lock and no search; the others hold several, locked in ascending order of (database, slot).
+//! slot, which costs one lock and no search; the others hold several, locked in ascending order.
 //!
 //! What every command shares happens here, once: a key whose deadline has passed is gone before anybody sees it, a
 //! collection that became empty is removed, and counts of hits and misses are kept.
@@ -27,9 +27,10 @@ use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, ValueRef};
+use crate::store::mark::Mark;
 use crate::store::meter::Meter;
 use crate::store::shared::Shared;
-use crate::store::slot::{Gate, Hashed, Place, SlotData};
+use crate::store::slot::{Gate, Hashed, Keys, Locks, Place, SlotData};
 pub(crate) use crate::store::slot::{Guard, NewDeadline};
 use crate::store::stamp::Used;
 use crate::store::trace::{Action, KeyId};
@@ -48,31 +49,25 @@ pub(crate) struct LockedSlots<'a> {
 
 enum Held<'a> {
     One(Slot, Guard<'a>),
-    /// In ascending order of place.
-    Many(SmallVec<[(Place, Guard<'a>); 4]>),
+    Many(Locks<'a>),
 }
 
 impl Held<'_> {
     /// The slot of a key in some database, which must be among those locked.
     #[inline(always)]
-    fn at(&mut self, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
+    fn at(&mut self, shared: &Shared, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
         match self {
             Self::One(slot, guard) => {
                 debug_assert_eq!(Slot::of_key(key), *slot, "the slot of a command's key is locked");
                 (Place { db, slot: *slot }, guard)
             }
-            Self::Many(guards) => {
+            Self::Many(locks) => {
                 let place = Place { db, slot: Slot::of_key(key) };
-                let index =
-                    index_of(guards, place).expect("the slots of a command's keys are locked before it runs");
-                (place, &mut guards[index].1)
+                let slot = locks.select(shared, place);
+                (place, slot.expect("the slots of a command's keys are locked before it runs"))
             }
         }
     }
-}
-
-fn index_of(guards: &[(Place, Guard<'_>)], place: Place) -> Option<usize> {
-    guards.binary_search_by_key(&place.rank(), |(place, _)| place.rank()).ok()
 }
 
 /// What an entry that is put in the place of another counts as.
@@ -210,14 +205,17 @@ impl<'a> LockedSlots<'a> {
         Self { engine, shared: engine.shared(), db, held: Held::One(slot, guard), decoded: None }
     }
 
-    /// The slots of a command with several, in ascending order of place.
-    pub(crate) fn many(engine: &'a Engine, db: usize, guards: SmallVec<[(Place, Guard<'a>); 4]>) -> Self {
-        Self { engine, shared: engine.shared(), db, held: Held::Many(guards), decoded: None }
+    /// The slots of a command with several.
+    pub(crate) fn many(engine: &'a Engine, db: usize, locks: Locks<'a>) -> Self {
+        Self { engine, shared: engine.shared(), db, held: Held::Many(locks), decoded: None }
     }
 
     /// From now on commands run in that database.
     pub(crate) fn select(&mut self, db: usize) {
         self.db = db;
+        if let Held::One(slot, guard) = &mut self.held {
+            guard.select(self.shared, Place { db, slot: *slot });
+        }
     }
 
     /// Whether anybody attends to keys of the slots.
@@ -225,7 +223,7 @@ impl<'a> LockedSlots<'a> {
     pub(crate) fn is_attended(&self) -> bool {
         match &self.held {
             Held::One(_, guard) => guard.is_attended(),
-            Held::Many(guards) => guards.iter().any(|(_, guard)| guard.is_attended()),
+            Held::Many(locks) => locks.each().any(|(place, slot)| slot.attention_of(place.db).is_some()),
         }
     }
 
@@ -234,22 +232,28 @@ impl<'a> LockedSlots<'a> {
         self.engine.is_followed()
     }
 
-    /// The slots that are locked.
-    pub(crate) fn each(&self) -> impl Iterator<Item = (Place, &SlotData)> {
-        let (one, many): (_, &[_]) = match &self.held {
-            Held::One(slot, guard) => (Some((Place { db: self.db, slot: *slot }, &**guard)), &[]),
-            Held::Many(guards) => (None, guards),
-        };
-        one.into_iter().chain(many.iter().map(|(place, guard): &(Place, Guard<'_>)| (*place, &**guard)))
+    fn several(&self) -> impl Iterator<Item = (Place, &SlotData)> {
+        let locks = if let Held::Many(locks) = &self.held { Some(locks) } else { None };
+        locks.into_iter().flat_map(Locks::each)
     }
 
-    pub(crate) fn each_mut(&mut self) -> impl Iterator<Item = (Place, &mut SlotData)> {
-        let (one, many): (_, &mut [_]) = match &mut self.held {
-            Held::One(slot, guard) => (Some((Place { db: self.db, slot: *slot }, &mut **guard)), &mut []),
-            Held::Many(guards) => (None, guards),
-        };
-        let many = many.iter_mut().map(|(place, guard): &mut (Place, Guard<'_>)| (*place, &mut **guard));
-        one.into_iter().chain(many)
+    /// The databases of the locked places, each once.
+    pub(crate) fn locked_databases(&self) -> SmallVec<[usize; 2]> {
+        let mut databases = SmallVec::<[usize; 2]>::from_elem(self.db, 1);
+        for (place, _) in self.several() {
+            if let Err(index) = databases.binary_search(&place.db) {
+                databases.insert(index, place.db);
+            }
+        }
+        databases
+    }
+
+    /// The mark of each locked slot, with one of its places.
+    pub(crate) fn each_mark(&mut self, mut visit: impl FnMut(Place, &mut Mark)) {
+        match &mut self.held {
+            Held::One(slot, guard) => visit(Place { db: self.db, slot: *slot }, &mut guard.mark),
+            Held::Many(locks) => locks.slots_mut().for_each(|(place, slot)| visit(place, &mut slot.mark)),
+        }
     }
 
     /// Reports all of them as read: see [`crate::store::effect::EffectSink::note_read`].
@@ -260,27 +264,20 @@ impl<'a> LockedSlots<'a> {
         }
         match &self.held {
             Held::One(slot, _) => cx.sink.note_read(Some(*slot)),
-            Held::Many(guards) => guards.iter().for_each(|(place, _)| cx.sink.note_read(Some(place.slot))),
+            Held::Many(locks) => locks.each().for_each(|(place, _)| cx.sink.note_read(Some(place.slot))),
         }
     }
 
-    /// The slots that must be locked with these for those who wait in them.
+    /// The slots that must be locked with these for those who wait in them. One alone is held only where nobody attends to it.
     pub(crate) fn destinations(&self) -> impl Iterator<Item = Place> {
-        let guards: &[(Place, Guard<'_>)] = match &self.held {
-            // One slot alone is held only where nobody attends to it.
-            Held::One(..) => &[],
-            Held::Many(guards) => guards,
-        };
-        guards.iter().filter_map(|(_, guard)| guard.attention()).flat_map(Attention::destinations)
+        self.several()
+            .filter_map(|(place, slot)| slot.attention_of(place.db))
+            .flat_map(Attention::destinations)
     }
 
     /// Whether a slot's gate is shut, or the slot is not among those locked.
     pub(crate) fn is_shut(&self, place: Place) -> bool {
-        let gate = match &self.held {
-            Held::One(slot, guard) => (place == Place { db: self.db, slot: *slot }).then_some(guard.gate),
-            Held::Many(guards) => index_of(guards, place).map(|index| guards[index].1.gate),
-        };
-        gate != Some(Gate::Open)
+        self.unselected(place).is_none_or(|slot| slot.gate() == Gate::Shut)
     }
 
     /// Fails if the gate of one of these places is shut.
@@ -295,25 +292,29 @@ impl<'a> LockedSlots<'a> {
         self.engine
     }
 
-    /// A slot, if it is among those locked.
-    pub(crate) fn slot(&self, place: Place) -> Option<&SlotData> {
+    /// A slot, if it is among those locked. Another database may be selected in it.
+    #[inline]
+    fn unselected(&self, place: Place) -> Option<&SlotData> {
         match &self.held {
             Held::One(slot, guard) => (place == Place { db: self.db, slot: *slot }).then_some(&**guard),
-            Held::Many(guards) => index_of(guards, place).map(|index| &*guards[index].1),
+            Held::Many(locks) => locks.slot(place),
         }
     }
 
     /// Lets a snapshot see a key before a look that is no command's removes it as expired.
-    pub(crate) fn preserve_expired(&self, now: Timestamp, db: usize, key: &[u8]) {
+    pub(crate) fn preserve_expired(&mut self, now: Timestamp, db: usize, key: &[u8]) {
+        let engine = self.engine;
         let place = Place { db, slot: Slot::of_key(key) };
-        self.slot(place).into_iter().for_each(|slot| self.engine.preserve_expired(place, slot, now, key));
+        if let Some(slot) = self.slot(place) {
+            engine.preserve_expired(place, slot, now, key);
+        }
     }
 
-    /// A slot, if it is among those locked, to change it.
-    pub(crate) fn slot_mut(&mut self, place: Place) -> Option<&mut SlotData> {
+    /// A slot, if it is among those locked.
+    pub(crate) fn slot(&mut self, place: Place) -> Option<&mut SlotData> {
         match &mut self.held {
             Held::One(slot, guard) => (place == Place { db: self.db, slot: *slot }).then_some(&mut **guard),
-            Held::Many(guards) => index_of(guards, place).map(|index| &mut *guards[index].1),
+            Held::Many(locks) => locks.select(self.shared, place),
         }
     }
 
@@ -350,7 +351,7 @@ impl<'a> LockedSlots<'a> {
 
     #[inline(always)]
     fn at(&mut self, db: usize, key: &[u8]) -> (Place, &mut SlotData) {
-        self.held.at(db, key)
+        self.held.at(self.shared, db, key)
     }
 
     #[inline]
@@ -468,7 +469,7 @@ impl<'a> LockedSlots<'a> {
         lookup: Lookup,
     ) -> Result<Option<&C>, CommandError> {
         let hashed = self.hashed(key);
-        let (at, slot) = self.held.at(self.db, key);
+        let (at, slot) = self.held.at(self.shared, self.db, key);
         let meter = slot.meter(hashed.shared, at);
         let Some(entry) = slot.live(cx, hashed, at) else {
             if lookup == Lookup::Counted {
@@ -505,15 +506,13 @@ impl<'a> LockedSlots<'a> {
 
     /// The entry at a key that was looked up already and found live.
     fn seen(&self, key: &[u8]) -> Option<&Entry> {
-        let slot = match &self.held {
+        let keys: &Keys = match &self.held {
             Held::One(_, guard) => guard,
-            Held::Many(guards) => {
-                let place = Place { db: self.db, slot: Slot::of_key(key) };
-                let index = guards.binary_search_by_key(&place.rank(), |(place, _)| place.rank()).ok()?;
-                &guards[index].1
+            Held::Many(locks) => {
+                locks.slot(Place { db: self.db, slot: Slot::of_key(key) })?.keys_of(self.db)?
             }
         };
-        slot.get(self.hashed(key))
+        keys.get(self.hashed(key))
     }
 
     /// Puts a collection at a key, over whatever is there and without a deadline, and tells of that event; an empty one
@@ -675,7 +674,7 @@ impl<'a> LockedSlots<'a> {
         if let Some(mut entry) = slot.remove(hashed, place) {
             hashed.trace(cx.now, place.db, Action::Delete, None);
             if db != place.db {
-                // A dictionary stays within its database.
+                // The other database may have another dictionary.
                 entry.decompress();
             }
             let is_large = entry.plain_bytes() > RETOLD_MAX;

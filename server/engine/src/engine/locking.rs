@@ -1,6 +1,7 @@
 //! Locks slots in ascending order, respecting gates and the reservations of scripts (`execute::reservation`).
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
@@ -11,7 +12,10 @@ use crate::engine::{Engine, Refused};
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::mark::{Backoff, Cause, Conflict, Holder, Mark, OnBusy, Respect};
-use crate::store::slot::{Place, SlotRef};
+use crate::store::slot::{Locks, Place, SlotRef};
+
+/// For how long a thread with other duties waits for a slot that a command has.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(2);
 
 /// Removes a client from a slot's watchers or waiters.
 type Cleanup = Box<dyn FnOnce(&mut Attention) + Send>;
@@ -41,21 +45,16 @@ impl Engine {
         on_busy: OnBusy,
         mut respect: Respect,
     ) -> Result<LockedSlots<'_>, Conflict> {
-        debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
         loop {
-            let mut guards = SmallVec::<[_; 4]>::with_capacity(places.len());
-            for &place in places {
-                let guard = self.slot(place).lock(on_busy, Respect::Nobody);
-                guards.push((place, guard.ok_or(Conflict(Cause::Slot(place)))?));
-            }
-            if let Respect::AllBut(own, backoff) = &mut respect
-                && let Some(&(place, _)) = guards.iter().find(|(_, slot)| slot.mark.excludes(*own))
-            {
-                drop(guards);
-                backoff.spin().ok_or(Conflict(Cause::Slot(place)))?;
-            } else {
-                return Ok(LockedSlots::many(self, db, guards));
-            }
+            let locks = Locks::acquire(places, |slot| self.cell(slot).lock(on_busy, Respect::Nobody))
+                .map_err(|place| Conflict(Cause::Slot(place)))?;
+            let Respect::AllBut(own, backoff) = &mut respect else {
+                return Ok(LockedSlots::many(self, db, locks));
+            };
+            let reserved = locks.each().find(|(_, slot)| slot.mark.excludes(*own)).map(|(place, _)| place);
+            let Some(place) = reserved else { return Ok(LockedSlots::many(self, db, locks)) };
+            drop(locks);
+            backoff.spin().ok_or(Conflict(Cause::Slot(place)))?;
         }
     }
 
@@ -96,17 +95,9 @@ impl Engine {
         self.reservations.dirty_reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// All slots of a database that exist, from one on.
-    pub(crate) fn existing_in(&self, db: usize, first: usize) -> impl Iterator<Item = (Place, SlotRef<'_>)> {
-        let dense = Slot::all().skip(first).take_while(move |_| db == 0);
-        let sparse = (db > 0).then(|| self.occupied(db, first));
-        let places = dense.chain(sparse.into_iter().flatten()).map(move |slot| Place { db, slot });
-        places.filter_map(|place| Some((place, self.existing_slot(place)?)))
-    }
-
-    /// The same in all databases.
-    pub(crate) fn existing_slots(&self) -> impl Iterator<Item = (Place, SlotRef<'_>)> {
-        self.used_databases().flat_map(|db| self.existing_in(db, 0))
+    /// The slots of a database that may have keys, open or shut.
+    pub(crate) fn existing_in(&self, db: usize) -> impl Iterator<Item = SlotRef<'_>> {
+        self.occupied(db, 0).map(move |slot| self.slot(Place { db, slot }))
     }
 
     /// Removes a client from a slot's watchers or waiters, later if the slot is busy. Until then it only takes memory.

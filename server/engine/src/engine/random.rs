@@ -17,7 +17,7 @@ const KEYS_PER_DRAW: u64 = 16;
 impl Report<'_> {
     /// An open slot of the database, with a probability proportional to its keys.
     pub(crate) fn random_slot(&self, db: usize, now: Timestamp, rng: &mut Rng) -> Option<Slot> {
-        let mut cached = self.engine.databases.existing(db)?.weights.lock();
+        let mut cached = self.engine.shared().occupancy.weights(db)?.lock();
         if cached.draws_left == 0 || now.0.abs_diff(cached.built_at_ms) > MAX_AGE_MS {
             cached.weights.clear();
             self.slots(db).for_each(|(slot, data)| cached.weights.push(Place { db, slot }, data.len()));

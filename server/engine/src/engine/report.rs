@@ -10,14 +10,37 @@ use nuthatch_proto::slot::Slot;
 
 use crate::engine::locked::Guard;
 use crate::engine::{DatabaseStats, Engine};
+use crate::store::attention::Attention;
 use crate::store::mark::{Cause, Conflict, OnBusy, Respect};
-use crate::store::slot::{Gate, Place};
+use crate::store::slot::{Gate, Keys, Place};
 
 /// See the module. Its figures are those of the [`Engine`] methods with the same names.
 pub struct Report<'e> {
     pub(crate) engine: &'e Engine,
     on_busy: OnBusy,
     conflict: Cell<Option<Conflict>>,
+}
+
+/// The figures of a database while its slots are added up.
+#[derive(Default, Clone)]
+struct Sum {
+    stats: DatabaseStats,
+    time_left: u128,
+}
+
+impl Sum {
+    fn add(&mut self, keys: &Keys, now: Timestamp) {
+        self.stats.keys += keys.len();
+        self.stats.expires += keys.expiring();
+        self.stats.expiring_hashes += keys.timed() - keys.expiring();
+        self.stats.table_bytes += keys.table_bytes();
+        self.time_left += u128::from(keys.time_left(now));
+    }
+
+    fn finish(self) -> DatabaseStats {
+        let average = self.time_left.checked_div(self.stats.expires as u128).unwrap_or(0);
+        DatabaseStats { avg_ttl: u64::try_from(average).unwrap_or(u64::MAX), ..self.stats }
+    }
 }
 
 impl Engine {
@@ -33,29 +56,44 @@ impl<'e> Report<'e> {
         self.conflict.get().map_or(Ok(()), Err)
     }
 
-    /// `None` if the slot does not exist, or if the report has failed.
+    /// `None` if the database has no keys in the slot, or if the report has failed.
     pub(crate) fn lock(&self, place: Place) -> Option<Guard<'e>> {
-        let cell = self.engine.existing_slot(place)?;
+        self.engine.existing_slot(place)?;
+        let mut slot = self.lock_cell(place.slot)?;
+        slot.select(self.engine.shared(), place);
+        Some(slot)
+    }
+
+    fn lock_cell(&self, slot: Slot) -> Option<Guard<'e>> {
+        let cell = self.engine.cell(slot);
         if self.check().is_err() {
             return cell.lock(Duration::ZERO, Respect::ALL);
         }
-        let slot = cell.lock(self.on_busy, Respect::Nobody);
-        if slot.is_none() {
-            self.conflict.set(Some(Conflict(Cause::Slot(place))));
+        let data = cell.lock(self.on_busy, Respect::Nobody);
+        if data.is_none() {
+            self.conflict.set(Some(Conflict(Cause::Slot(Place { db: 0, slot }))));
         }
-        slot
+        data
     }
 
     /// A slot's data, even if a script has reserved it. `None` also if its gate is shut, which is not waited for.
     pub(crate) fn open_slot(&self, db: usize, slot: Slot) -> Option<Guard<'e>> {
-        if self.engine.databases.is_shut(slot) {
+        let place = Place { db, slot };
+        self.engine.existing_slot(place)?;
+        let mut data = self.open_cell(slot)?;
+        data.select(self.engine.shared(), place);
+        Some(data)
+    }
+
+    fn open_cell(&self, slot: Slot) -> Option<Guard<'e>> {
+        if self.engine.cells.is_shut(slot) {
             return None;
         }
-        let guard = self.lock(Place { db, slot })?;
+        let guard = self.lock_cell(slot)?;
         if !guard.mark.is_free() {
             self.engine.note_dirty_read();
         }
-        (guard.gate == Gate::Open).then_some(guard)
+        (guard.gate() == Gate::Open).then_some(guard)
     }
 
     /// The open slots of a database that may have keys, each locked while it is looked at.
@@ -63,9 +101,11 @@ impl<'e> Report<'e> {
         self.engine.occupied(db, 0).filter_map(move |slot| Some((slot, self.open_slot(db, slot)?)))
     }
 
-    /// All slots that exist, open or shut.
-    pub(crate) fn all_slots(&self) -> impl Iterator<Item = Guard<'e>> {
-        self.engine.existing_slots().filter_map(|(place, _)| self.lock(place))
+    /// Shows who attends to keys, in all slots and databases.
+    fn each_attention(&self, mut visit: impl FnMut(&Attention)) {
+        for data in Slot::all().filter_map(|slot| self.lock_cell(slot)) {
+            data.all_attention().for_each(&mut visit);
+        }
     }
 
     /// How many keys a slot has.
@@ -79,43 +119,45 @@ impl<'e> Report<'e> {
         data.iter().take(count).map(|entry| entry.key().to_vec()).collect()
     }
 
-    /// How many hashes of a database have fields that expire.
-    pub fn expiring_hashes(&self, db: usize) -> usize {
-        self.slots(db).map(|(_, slot)| slot.timed() - slot.expiring()).sum()
-    }
-
     /// A database in numbers.
     pub fn database_stats(&self, db: usize, now: Timestamp) -> DatabaseStats {
-        let mut stats = DatabaseStats::default();
-        let mut left: u128 = 0;
-        for (_, slot) in self.slots(db) {
-            stats.keys += slot.len();
-            stats.expires += slot.expiring();
-            stats.table_bytes += slot.table_bytes();
-            left += u128::from(slot.time_left(now));
+        let mut sum = Sum::default();
+        self.slots(db).for_each(|(_, slot)| sum.add(&slot, now));
+        sum.finish()
+    }
+
+    /// The same for all [listed](Engine::listed_databases) databases, from one pass over the slots.
+    pub fn listed_stats(&self, now: Timestamp) -> Vec<DatabaseStats> {
+        let mut sums = vec![Sum::default(); self.engine.listed_databases().end];
+        for data in self.engine.occupied_anywhere(0).filter_map(|slot| self.open_cell(slot)) {
+            for (db, keys) in data.all_keys() {
+                // A database may have got its first key meanwhile.
+                if let Some(sum) = sums.get_mut(db) {
+                    sum.add(keys, now);
+                }
+            }
         }
-        let average = left.checked_div(stats.expires as u128).unwrap_or(0);
-        stats.avg_ttl = u64::try_from(average).unwrap_or(u64::MAX);
-        stats
+        sums.into_iter().map(Sum::finish).collect()
     }
 
     /// For how many keys anybody waits, and for how many of them a consumer of a group.
     pub fn awaited_keys(&self) -> (usize, usize) {
         let (mut all, mut in_groups) = (0, 0);
-        for slot in self.all_slots() {
-            let Some(attention) = slot.attention() else { continue };
+        self.each_attention(|attention| {
             all += attention.awaited().count();
             in_groups += attention
                 .awaited()
                 .filter(|key| attention.readers(key).any(|reader| reader.writes()))
                 .count();
-        }
+        });
         (all, in_groups)
     }
 
     /// How many different keys are watched and have not changed yet.
     pub fn watched_keys(&self) -> usize {
-        self.all_slots().map(|slot| slot.attention().map_or(0, |attention| attention.watched().count())).sum()
+        let mut count = 0;
+        self.each_attention(|attention| count += attention.watched().count());
+        count
     }
 }
 

@@ -42,11 +42,10 @@ use crate::format::rdb::Version;
 use crate::format::rdb::file::{Outline, Size};
 use crate::format::rdb::sliced::Change;
 use crate::format::record;
-use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::entry::Entry;
 use crate::store::shared::{Adopter, SLICE, Shared};
-use crate::store::slot::{Place, SlotData, SlotRef};
+use crate::store::slot::{Guard, Place, SlotData};
 use crate::store::table::Table;
 use crate::value::ScanOrder;
 
@@ -374,25 +373,22 @@ impl Engine {
         let mut outline = Outline::default();
         let mut left: Box<[Mutex<Unfinished>]> = Slot::all().map(|_| Mutex::default()).collect();
         let mut bytes = size_of_val(&*left);
-        for db in self.used_databases() {
-            let mut size = Size { db, keys: 0, expires: 0 };
-            for slot in self.occupied(db, 0).filter(|&slot| wanted(slot)) {
-                let Some(data) = self.existing_slot(Place { db, slot }).map(SlotRef::force_lock) else {
-                    continue;
-                };
-                size.keys += data.len();
-                size.expires += data.expiring();
-                outline.expiring_hashes |= data.has_field_deadlines();
-                if data.len() > 0 {
-                    let unfinished = left[slot.index()].get_mut();
-                    unfinished.push(Pending { at: db as u32, db: db as u32, progress: None });
-                    bytes += if unfinished.spilled() { 2 * size_of::<Pending>() } else { 0 };
-                }
+        let mut sizes = BTreeMap::new();
+        for slot in self.occupied_anywhere(0).filter(|&slot| wanted(slot)) {
+            let data = self.cell(slot).force_lock();
+            let databases = data.keys_from(0);
+            let unfinished = left[slot.index()].get_mut();
+            unfinished.reserve_exact(databases.len());
+            for (db, keys) in databases {
+                let size = sizes.entry(db).or_insert(Size { db, keys: 0, expires: 0 });
+                size.keys += keys.len();
+                size.expires += keys.expiring();
+                outline.expiring_hashes |= keys.has_field_deadlines();
+                unfinished.push(Pending { at: db as u32, db: db as u32, progress: None });
             }
-            if size.keys > 0 {
-                outline.databases.push(size);
-            }
+            bytes += if unfinished.spilled() { size_of_val(&unfinished[..]) } else { 0 };
         }
+        outline.databases.extend(sizes.into_values());
         outline.streams = self.shared().had_streams.load(Ordering::Relaxed);
         let _charge = Charge::new(SINK_BUFFER + bytes);
         let sink = sink(&outline);
@@ -522,7 +518,7 @@ impl Engine {
         let slot = self.slot(place).force_lock();
         let is_left = snapshot.work_on(self.shared(), place, &slot, work);
         // Or this thread would have the lock again before a waiting one has woken.
-        slot.unlock_fair();
+        Guard::unlock_fair(slot);
         is_left
     }
 
@@ -537,7 +533,7 @@ impl Engine {
         self.note_followers();
         if let Some(snapshot) = ended {
             // Who copies one holds its lock, and has looked for a snapshot before.
-            self.existing_slots().for_each(|(_, slot)| drop(slot.force_lock()));
+            Slot::all().for_each(|slot| drop(self.cell(slot).force_lock()));
             while snapshot.with_detached(|_, _| false) {}
         }
     }
@@ -553,7 +549,7 @@ impl Engine {
     #[cold]
     pub(crate) fn preserve_command<E>(
         &self,
-        slots: &LockedSlots<'_>,
+        slots: &mut LockedSlots<'_>,
         cx: &Context<'_>,
         command: DataCommand,
         args: Args<'_>,
@@ -561,12 +557,7 @@ impl Engine {
     ) -> Result<(), E> {
         let Some(snapshot) = self.running_snapshot() else { return Ok(()) };
         let mut outcome = Ok(());
-        let mut databases = SmallVec::<[usize; 2]>::new();
-        for (place, _) in slots.each() {
-            if databases.last() != Some(&place.db) {
-                databases.push(place.db);
-            }
-        }
+        let databases = slots.locked_databases();
         changes::of_command(command, args, cx.wall_time(), |key, change| {
             let slot = Slot::of_key(key);
             // MOVE and COPY name a key in two databases.
@@ -636,13 +627,8 @@ impl Engine {
         Table::default()
     }
 
-    /// Exchanges the keys of one slot in two databases.
-    pub(crate) fn swap_slots(
-        &self,
-        (here, left): (Place, &mut SlotData),
-        (there, right): (Place, &mut SlotData),
-    ) {
-        left.swap((self.shared(), here), right, (self.shared(), there));
+    /// Two databases exchange their keys in a slot, which is locked.
+    pub(crate) fn swap_progress(&self, [here, there]: [Place; 2]) {
         let Some(snapshot) = self.running_snapshot() else { return };
         let mut unfinished = snapshot.slots[here.slot.index()].lock();
         for (index, db) in [(find(&unfinished, here.db), there.db), (find(&unfinished, there.db), here.db)] {
@@ -651,13 +637,6 @@ impl Engine {
             }
         }
         unfinished.sort_unstable_by_key(|pending| pending.at);
-        drop(unfinished);
-        // Blocked clients are about to take from keys that no command has named.
-        for (place, slot) in [(here, &*left), (there, &*right)] {
-            for key in slot.attention().into_iter().flat_map(Attention::awaited) {
-                self.preserve_key(place, slot, key);
-            }
-        }
     }
 
     /// Copies all that is left.

@@ -47,10 +47,11 @@ fn a_slot_can_be_counted_listed_and_flushed() {
 fn a_database_in_numbers() {
     let mut bench = Bench::new();
     assert_eq!(bench.engine.database_stats(0, Timestamp(0)), DatabaseStats::default());
-    bench.check_all(&[("MSET a 1 b 2 c 3", "+OK"), ("PEXPIRE a 1000", ":1"), ("PEXPIRE b 3000", ":1")]);
+    bench.check_all(&[("MSET a 1 b 2 {b}c 3", "+OK"), ("PEXPIRE a 1000", ":1"), ("PEXPIRE b 3000", ":1")]);
     let now = Timestamp(bench.now);
     let stats = bench.engine.database_stats(0, now);
     assert_eq!((stats.keys, stats.expires, stats.avg_ttl), (3, 2, 2000));
+    assert_eq!(bench.engine.report(OnBusy::Wait).listed_stats(now)[..2], [stats, DatabaseStats::default()]);
     assert!((3 * 8..1024).contains(&stats.table_bytes), "{stats:?}");
 }
 

@@ -138,9 +138,7 @@ impl Engine {
 
     #[inline]
     pub(crate) fn prefetch_slot(&self, place: slot::Place) {
-        if let Some(slot) = self.databases.permanent_slot(place) {
-            prefetch::line(slot);
-        }
+        prefetch::line(self.cell(place.slot));
     }
 
     /// The second hint: the place in the slot's table where the key would be.
@@ -168,7 +166,7 @@ impl Engine {
     /// The same for a caller that holds a slot's lock.
     #[inline(always)]
     pub(crate) fn prefetch_keys_holding(&self, db: usize, keys: &[Awaited], held: HeldSlot<'_>) {
-        self.each_slot(db, keys, held, SlotData::prefetch_bucket);
+        self.each_slot(db, keys, held, |data, hash| data.prefetch_bucket(hash));
         self.each_slot(db, keys, held, prefetch_entry);
     }
 
@@ -268,6 +266,6 @@ impl Engine {
     /// The slot's data if nobody holds it.
     #[inline(always)]
     fn peek(&self, db: usize, slot: Slot) -> Option<MutexGuard<'_, SlotData>> {
-        self.databases.permanent_slot(slot::Place { db, slot })?.peek()
+        self.slot(slot::Place { db, slot }).peek()
     }
 }

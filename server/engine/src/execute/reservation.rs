@@ -75,9 +75,7 @@ impl Reservation {
 impl Transaction<'_> {
     /// Reserves its slots, and hands over what its commands have changed. Once it is dropped, eviction and compaction can reach them.
     pub fn hand_over(&mut self, reservation: &mut Reservation) {
-        for (place, slot) in self.slots.each_mut() {
-            reservation.add(place, &mut slot.mark);
-        }
+        self.slots.each_mark(|place, mark| reservation.add(place, mark));
         reservation.held.keys.get_mut().append(&mut self.held);
     }
 }
@@ -136,17 +134,17 @@ impl Engine {
         if let [place] = *places {
             let mut slot =
                 self.slot(place).lock(on_busy, Respect::Nobody).ok_or(Conflict(Cause::Slot(place)))?;
-            if slot.gate == Gate::Open && slot.mark.is_free() && !slot.is_attended() {
+            if slot.gate() == Gate::Open && slot.mark.is_free() && !slot.is_attended() {
                 reservation.add(place, &mut slot.mark);
                 return Ok(Ok(()));
             }
         }
         let mut slots = self.lock_with_destinations(db, places, on_busy, self.all_but(reservation.holder))?;
-        slots.each_mut().for_each(|(place, slot)| reservation.add(place, &mut slot.mark));
+        slots.each_mark(|place, mark| reservation.add(place, mark));
         Ok(slots.check_gates(places))
     }
 
-    /// Reserves every slot of every database, for a command on whole databases. After a conflict it keeps what it has got.
+    /// Reserves every slot, for a command on whole databases. After a conflict it keeps what it has got.
     pub fn reserve_all(&self, reservation: &mut Reservation) -> Result<(), Conflict> {
         if reservation.extent == Extent::All {
             return Ok(());
@@ -154,10 +152,9 @@ impl Engine {
         self.lock_scripts(reservation)?;
         let holder = reservation.holder;
         (reservation.extent, reservation.held.holder) = (Extent::Growing, holder);
-        self.databases.defaults.set_holder(holder);
-        for (place, slot) in self.existing_slots() {
-            let locked = slot.lock(OnBusy::Wait, self.all_but(holder));
-            locked.ok_or(Conflict(Cause::Slot(place)))?.mark.take(holder);
+        for slot in Slot::all() {
+            let locked = self.cell(slot).lock(OnBusy::Wait, self.all_but(holder));
+            locked.ok_or(Conflict(Cause::Slot(Place { db: 0, slot })))?.mark.take(holder);
         }
         reservation.extent = Extent::All;
         Ok(())
@@ -177,14 +174,13 @@ impl Engine {
             self.release(cx, held);
         }
         let (holder, mut was_wanted) = (reservation.holder, false);
-        let mut free = |place| was_wanted |= self.slot(place).force_lock().mark.free(holder);
+        let mut free = |slot| was_wanted |= self.cell(slot).force_lock().mark.free(holder);
         if std::mem::replace(&mut reservation.extent, Extent::Listed) == Extent::Listed {
             reservation.places.iter().for_each(|place| cx.note_read(Some(place.slot)));
-            reservation.places.iter().copied().for_each(free);
+            reservation.places.iter().for_each(|place| free(place.slot));
         } else {
             cx.note_read(None);
-            self.databases.defaults.set_holder(Holder::NONE);
-            self.existing_slots().for_each(|(place, _pinned)| free(place));
+            Slot::all().for_each(free);
         }
         reservation.places.clear();
         reservation.places.shrink_to(RECENT * 4);
@@ -211,7 +207,7 @@ impl Engine {
     fn conflict_lasts(&self, own: Holder, Conflict(cause): Conflict) -> bool {
         match cause {
             Cause::Slot(place) => self
-                .slot(place)
+                .cell(place.slot)
                 .lock(OnBusy::Defer, Respect::Nobody)
                 .is_none_or(|mut slot| slot.mark.excludes(own) && slot.mark.want()),
             Cause::ScriptLock => self.reservations.script_lock.0.lock().want(),

@@ -2,26 +2,27 @@
 //!
 //! Clients keep the number of their database, and find the other's keys under it. What is exchanged is the content of
 //! every slot, so that no command needs to ask which database a number means today. It takes the locks of the slots with
-//! keys in either, in their order, for up to a millisecond; gates stay where they are.
-//!
-//! The hints of keys with deadlines go along. One that an expiring thread has taken from its wheel and not yet followed
-//! would look into the wrong database: so the two exclude each other.
+//! keys in either, in their order. Gates stay where they are.
 
 use std::sync::atomic::Ordering;
 
+use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::{Args, ReplyWriter};
-use smallvec::SmallVec;
+use nuthatch_proto::slot::Slot;
 
 use crate::base::error::CommandError;
 use crate::command::allocation::announce;
 use crate::command::{Handled, parse_integer};
-use crate::engine::locked::{Guard, LockedSlots};
+use crate::engine::locked::LockedSlots;
 use crate::engine::{Engine, EngineOptions};
 use crate::execute::work_off;
 use crate::store::attention::Attention;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::slot::{Place, SlotCell, SlotData};
+use crate::store::slot::{Contents, Locks, Place, SlotData};
+
+/// About what a swap allocates for a slot: its locks, and a parked database.
+const BYTES_PER_SLOT: usize = 256;
 
 /// Exchanges two databases.
 pub(super) fn swapdb(
@@ -38,9 +39,7 @@ pub(super) fn swapdb(
     let other = index(args.at(2), CommandError::Other("ERR invalid second DB index"))?;
     let there = |db| usize::try_from(db).ok().filter(|&db| db < engine.usable_databases());
     let (one, other) = there(one).zip(there(other)).ok_or(CommandError::DbIndex)?;
-    // Each slot with keys is allocated in both databases, and locked.
-    let slots = engine.occupied_in([one, other]).len();
-    let bytes = slots * (size_of::<SlotCell>() + 2 * size_of::<(Place, Guard<'_>)>());
+    let bytes = engine.occupied_in([one, other]).len() * BYTES_PER_SLOT;
     announce(cx, bytes, || bytes)?;
     engine.swap(cx, one, other);
     reply.ok();
@@ -61,20 +60,19 @@ impl Engine {
     /// The caller holds the global lock, and no snapshot is running. The new keys emit no effects.
     pub fn replace_with(&self, cx: &mut Context<'_>, other: &Self) {
         self.clear(cx);
-        for (db, loaded) in other.databases.used_from(0) {
-            for slot in other.occupied(db, 0) {
-                let place = Place { db, slot };
+        for db in other.used_databases() {
+            for loaded in other.existing_in(db) {
+                let place = loaded.place;
                 let mut own = self.slot(place).force_lock();
-                own.swap(
-                    (self.shared(), place),
-                    &mut other.slot(place).force_lock(),
-                    (other.shared(), place),
-                );
+                let mut loaded = loaded.force_lock();
+                let contents = loaded.exchange(other.shared(), place, Contents::default());
+                let former = own.exchange(self.shared(), place, contents);
+                loaded.exchange(other.shared(), place, former);
                 own.touch_live(self.shared(), cx.now);
             }
-            self.wheels(db).into_iter().for_each(|wheels| wheels.swap(&loaded.wheels));
-            self.shared().compression.reset(db);
         }
+        self.wheels.swap(&other.wheels);
+        self.shared().compression.groups().for_each(|(_, group)| group.reset());
         self.change_stored_definitions(|all| *all = other.definitions());
         *self.skipped_indexes() = other.take_skipped_indexes();
         self.shared()
@@ -85,84 +83,101 @@ impl Engine {
 
     /// Exchanges the keys of two databases. Nobody sees a part of it: all slots of both are locked for as long.
     fn swap(&self, cx: &mut Context<'_>, one: usize, other: usize) {
-        if one == other || (self.databases.existing(one).or(self.databases.existing(other))).is_none() {
+        if one == other {
             return;
         }
-        // Hints of keys that expire are not to be on their way from a wheel to a slot meanwhile.
-        let _no_expiry = self.swapping.write();
+        let _no_count = self.swapping.write();
         let (one, other) = (one.min(other), one.max(other));
-        let mut slots = self.lock_occupied([one, other]);
-        let count = slots.len() / 2;
-        let (left, right) = slots.split_at_mut(count);
+        let mut locks = self.lock_occupied([one, other]);
         cx.sink.join();
-        for ((place, left), (there, right)) in left.iter_mut().zip(right) {
-            if left.len() + right.len() > 0 {
-                self.expire_watched(cx, (*place, left), (*there, right));
-            }
-            // That may have emptied both, and a replica refuses to swap empty slots.
-            if left.len() + right.len() > 0 {
-                // A watched key changes if it is there before or after.
-                left.touch_live(self.shared(), cx.now);
-                right.touch_live(self.shared(), cx.now);
-                self.swap_slots((*place, left), (*there, right));
-                left.touch_live(self.shared(), cx.now);
-                right.touch_live(self.shared(), cx.now);
-                place.emit(cx, Effect::SwapSlot { with: other });
+        for (Place { slot, .. }, data) in locks.slots_mut() {
+            let places = [one, other].map(|db| Place { db, slot });
+            self.expire_watched(cx, data, places);
+            // A replica refuses to swap empty slots.
+            if self.swap_slot(cx.now, data, places) {
+                places[0].emit(cx, Effect::SwapSlot { with: other });
             }
         }
         cx.sink.part();
-        [one, other].into_iter().for_each(|db| self.shared().compression.reset(db));
+        self.shared().compression.note_swap(one, other);
         self.tell_observer(|observer| observer.all_changed());
-        self.databases.get_or_create(one).wheels.swap(&self.databases.get_or_create(other).wheels);
         if self.is_followed() {
             cx.sink.done(true);
             self.end_unit(cx);
         }
         // Those who wait in one may find in it now what was in the other.
-        for (place, slot) in &slots {
-            for key in slot.attention().into_iter().flat_map(Attention::awaited) {
-                cx.touched.note(*place, key, true);
+        for (place, slot) in locks.each() {
+            for key in slot.attention_of(place.db).into_iter().flat_map(Attention::awaited) {
+                cx.touched.note(place, key, true);
             }
         }
-        work_off(cx, &mut LockedSlots::many(self, one, slots));
+        work_off(cx, &mut LockedSlots::many(self, one, locks));
+    }
+
+    /// Exchanges the keys of two databases in one slot. Returns whether either had any.
+    pub(crate) fn swap_slot(&self, now: Timestamp, data: &mut SlotData, places: [Place; 2]) -> bool {
+        if places.iter().all(|place| data.keys_of(place.db).is_none_or(|keys| keys.len() == 0)) {
+            return false;
+        }
+        let shared = self.shared();
+        let [here, there] = places;
+        // A watched key changes if it is there before or after.
+        data.select(shared, here).touch_live(shared, now);
+        let mut contents = data.exchange(shared, here, Contents::default());
+        self.swap_progress(places);
+        for place in [there, here] {
+            data.select(shared, place).touch_live(shared, now);
+            contents = data.exchange(shared, place, contents);
+            data.touch_live(shared, now);
+            self.wheels.push_all(now, shared, place, data);
+            // Blocked clients are about to take from keys that no command has named.
+            for key in data.attention().into_iter().flat_map(Attention::awaited) {
+                self.preserve_key(place, data, key);
+            }
+        }
+        true
+    }
+
+    /// The slots that may have keys in either database, in ascending order.
+    fn occupied_in(&self, databases: [usize; 2]) -> Vec<Slot> {
+        let mut slots = Vec::from_iter(databases.into_iter().flat_map(|db| self.occupied(db, 0)));
+        slots.sort();
+        slots.dedup();
+        slots
     }
 
     /// Locks in both databases each slot that has keys in either, or that a waiting client would move elements to.
-    fn lock_occupied(&self, databases: [usize; 2]) -> SmallVec<[(Place, Guard<'_>); 4]> {
+    fn lock_occupied(&self, databases: [usize; 2]) -> Locks<'_> {
         let mut slots = self.occupied_in(databases);
         loop {
-            let places = databases.iter().flat_map(|&db| slots.iter().map(move |&slot| Place { db, slot }));
-            let mut locked = SmallVec::<[_; 4]>::with_capacity(2 * slots.len());
-            locked.extend(places.map(|place| (place, self.slot(place).force_lock())));
-            // A writer may have begun another slot, and locking has allocated whole groups of them.
+            let places =
+                Vec::from_iter(slots.iter().flat_map(|&slot| databases.map(|db| Place { db, slot })));
+            let locks = Locks::acquire(&places, |slot| Some(self.cell(slot).force_lock()));
+            let locks = locks.expect("it waits for every lock");
+            // A writer may have begun another slot.
             let known = slots.len();
             slots.extend(self.occupied_in(databases));
-            for attention in locked.iter().filter_map(|(_, slot)| slot.attention()) {
+            for attention in locks.each().filter_map(|(place, slot)| slot.attention_of(place.db)) {
                 slots.extend(attention.destinations().map(|place| place.slot));
             }
-            slots.sort_unstable();
+            slots.sort();
             slots.dedup();
             if slots.len() == known {
-                return locked;
+                return locks;
             }
         }
     }
 
     /// Removes watched keys whose deadline has passed, so that none comes to where it is watched as an absent one.
-    fn expire_watched(
-        &self,
-        cx: &mut Context<'_>,
-        (here, left): (Place, &mut SlotData),
-        (there, right): (Place, &mut SlotData),
-    ) {
-        let attention = [left.attention(), right.attention()].into_iter().flatten();
+    fn expire_watched(&self, cx: &mut Context<'_>, data: &mut SlotData, places: [Place; 2]) {
+        let attention = places.iter().filter_map(|place| data.attention_of(place.db));
         let keys: Vec<Box<[u8]>> = attention.flat_map(Attention::watched).map(Box::from).collect();
         for key in keys {
-            self.preserve_expired(here, left, cx.now, &key);
-            self.preserve_expired(there, right, cx.now, &key);
-            let key = self.shared().hashed(&key);
-            left.live(cx, key, here);
-            right.live(cx, key, there);
+            for place in places {
+                data.select(self.shared(), place);
+                self.preserve_expired(place, data, cx.now, &key);
+                data.live(cx, self.shared().hashed(&key), place);
+            }
         }
     }
 }

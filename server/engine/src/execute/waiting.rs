@@ -147,7 +147,7 @@ impl Engine {
             mailbox,
         });
         for (place, key) in &keys {
-            if let Some(slot) = slots.slot_mut(*place) {
+            if let Some(slot) = slots.slot(*place) {
                 slot.attention_mut().wait(key, &waiter);
             }
         }
@@ -175,35 +175,31 @@ impl Engine {
         keys.iter().for_each(|key| serve_readers(cx, &mut slots, place, key));
     }
 
-    /// The same for all who wait in a slot whose keys have come anew.
+    /// The same for all who wait in a slot whose keys have come anew, in any database.
     pub(crate) fn serve_anew(&self, cx: &mut Context<'_>, slot: Slot) {
-        for (place, slot) in self.force_lock_everywhere(slot, || ()).0 {
-            self.serve_all_copied(cx, place, slot);
+        let mut data = self.cell(slot).force_lock();
+        if data.all_attention().next().is_none() {
+            return;
         }
+        let places = Vec::from_iter(data.databases().into_iter().map(|db| Place { db, slot }));
+        data.select(self.shared(), places[0]);
+        serve_all_copied(cx, &mut LockedSlots::one(self, places[0].db, slot, data), &places);
     }
 
     /// The same in all slots with keys.
     pub(crate) fn serve_all_anew(&self, cx: &mut Context<'_>) {
-        for db in self.used_databases() {
-            for place in self.occupied(db, 0).map(|slot| Place { db, slot }) {
-                self.serve_all_copied(cx, place, self.slot(place).force_lock());
-            }
-        }
-    }
-
-    /// The same in one database, under a lock that the caller has taken.
-    pub(crate) fn serve_all_copied(&self, cx: &mut Context<'_>, place: Place, slot: Guard<'_>) {
-        let keys = Vec::from_iter(
-            slot.attention().into_iter().flat_map(|attention| attention.awaited()).map(Box::from),
-        );
-        self.serve_copied(cx, place, slot, &keys);
+        self.occupied_anywhere(0).for_each(|slot| self.serve_anew(cx, slot));
     }
 
     /// Ends the waits in a slot that is not served here any more. Its watched keys count as changed: elsewhere they may be.
     pub fn dismiss(&self, slot: Slot) {
         self.tell_observer(|observer| observer.slot_changed(slot));
-        for (_, slot) in self.databases.everywhere(slot) {
-            slot.force_lock().attend_less(|attention| {
+        let mut data = self.cell(slot).force_lock();
+        if data.all_attention().next().is_none() {
+            return;
+        }
+        for db in data.databases() {
+            data.select(self.shared(), Place { db, slot }).attend_less(|attention| {
                 for waiter in attention.dismiss() {
                     waiter.end(Outcome::Moved);
                 }
@@ -229,7 +225,7 @@ impl Engine {
         let start = reply.mark();
         cx.touched.set_noting(slots.is_attended());
         if slots.is_followed() {
-            if let Err(error) = super::preserve(&slots, cx, command, args) {
+            if let Err(error) = super::preserve(&mut slots, cx, command, args) {
                 return Ok(Attempt::Answered(super::fail(error, start, reply)));
             }
             cx.sink.begin(db, Running::Data(command, args));
@@ -256,24 +252,35 @@ impl Engine {
     }
 }
 
+/// Gives all who wait at these locked places of a copy what streams have for them.
+pub(crate) fn serve_all_copied(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, places: &[Place]) {
+    for &place in places {
+        slots.select(place.db);
+        let Some(attention) = slots.slot(place).and_then(|slot| slot.attention()) else { continue };
+        for key in Vec::<Box<[u8]>>::from_iter(attention.awaited().map(Box::from)) {
+            serve_readers(cx, slots, place, &key);
+        }
+    }
+}
+
 /// Gives those who wait for a key what it has for them now, until it has nothing more or nobody is left.
 pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place, key: &[u8]) {
     slots.select(place.db);
     serve_readers(cx, slots, place, key);
-    while slots.slot_mut(place).is_some_and(|slot| slot.is_awaited(key)) {
+    while slots.slot(place).is_some_and(|slot| slot.is_awaited(key)) {
         let Some(kind) =
             slots.entry(cx, key).and_then(|entry| entry.kind()).filter(|&kind| kind != Kind::Stream)
         else {
             return;
         };
         let len = slots.look::<List>(cx, key).ok().flatten().map_or(1, List::len);
-        let Some(waiter) = slots.slot_mut(place).and_then(|slot| slot.next_waiter(key, kind, len)) else {
+        let Some(waiter) = slots.slot(place).and_then(|slot| slot.next_waiter(key, kind, len)) else {
             return;
         };
         // A transaction or script may also have filled a key that the client named earlier. Its slot is then locked.
         let mut earlier = waiter.priorities.iter().take_while(|(_, other)| **other != *key);
         let preferred = earlier.find(|(place, other)| {
-            slots.slot_mut(*place).is_some()
+            slots.slot(*place).is_some()
                 && slots.entry(cx, other).and_then(|entry| entry.kind()) == Some(kind)
         });
         give(&waiter, cx, slots, &[preferred.map_or(key, |(_, other)| other)]);
@@ -282,7 +289,7 @@ pub(crate) fn serve(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Pl
 
 /// The same for those who read a stream, each of whom has its own place in it.
 fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place, key: &[u8]) {
-    let attention = slots.slot_mut(place).and_then(|slot| slot.attention());
+    let attention = slots.slot(place).and_then(|slot| slot.attention());
     let readers: SmallVec<[_; 8]> =
         attention.into_iter().flat_map(|attention| attention.readers(key)).cloned().collect();
     for waiter in readers {
@@ -290,7 +297,7 @@ fn serve_readers(cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, place: Place
         if !reader.is_due(cx, slots, key) {
             continue;
         }
-        if let Some(slot) = slots.slot_mut(place) {
+        if let Some(slot) = slots.slot(place) {
             slot.attend_less(|attention| attention.leave(key, &waiter));
         }
         // A transaction or script may have added to several of the client's streams. Their slots are then locked.
@@ -319,8 +326,9 @@ fn give(waiter: &Waiter, cx: &mut Context<'_>, slots: &mut LockedSlots<'_>, keys
         // The command that serves the waiter has not named these changes to a running snapshot.
         for key in keys.iter().copied().chain([&**destination]) {
             let place = Place { db: slots.db(), slot: Slot::of_key(key) };
+            let engine = slots.engine();
             if let Some(slot) = slots.slot(place) {
-                slots.engine().preserve_key(place, slot, key);
+                engine.preserve_key(place, slot, key);
             }
         }
     }

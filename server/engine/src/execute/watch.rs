@@ -104,7 +104,8 @@ impl Engine {
         }
         let locked = self.slot(place).lock(cx.on_busy, self.all_but(cx.holder));
         let locked = locked.ok_or_else(|| cx.refuse(Conflict(Cause::Slot(place))));
-        let open = locked.and_then(|data| (data.gate == Gate::Open).then_some(data).ok_or(Refused { slot }));
+        let open =
+            locked.and_then(|data| (data.gate() == Gate::Open).then_some(data).ok_or(Refused { slot }));
         let mut data = open.inspect_err(|_| _ = watching.keys.remove(&(place, key.into())))?;
         self.preserve_expired(place, &data, cx.now, key);
         data.unused(cx, self.shared().hashed(key), place);

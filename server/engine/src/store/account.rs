@@ -1,6 +1,6 @@
 //! The memory, hits and evictions of one database.
 //!
-//! Each slot has a total, so that a flush or a swap need not look at its keys. Threads batch their changes to the database's
+//! A database has a total in each slot, so that a flush or a swap need not look at its keys. Threads batch their changes to the database's
 //! total in stripes, so that writers rarely share a cache line.
 
 use std::sync::OnceLock;
@@ -13,8 +13,6 @@ use super::standing::Queues;
 
 const STRIPES: usize = 16;
 
-/// The totals of so many slots are allocated together.
-const CHUNK: usize = 128;
 /// A stripe passes on its changes when they reach this many bytes.
 const BATCH: i64 = 8 * 1024;
 /// A key's average share of its slot's table, in bytes.
@@ -35,9 +33,27 @@ struct Stripe {
     events: [AtomicU64; 3],
 }
 
+/// For each slot, the total of its selected database. Each is read and written under its slot's lock.
+#[derive(Default)]
+pub(crate) struct SlotBytes(OnceLock<Box<[AtomicI64]>>);
+
+impl SlotBytes {
+    fn of(&self, slot: Slot) -> &AtomicI64 {
+        &self.0.get_or_init(|| Slot::all().map(|_| AtomicI64::new(0)).collect())[slot.index()]
+    }
+
+    pub(super) fn add(&self, slot: Slot, bytes: i64) {
+        let total = self.of(slot);
+        total.store(total.load(Relaxed) + bytes, Relaxed);
+    }
+
+    pub(super) fn replace(&self, slot: Slot, bytes: i64) -> i64 {
+        self.of(slot).swap(bytes, Relaxed)
+    }
+}
+
+#[derive(Default)]
 pub(crate) struct Account {
-    /// Each is written under its slot's lock.
-    slots: Box<[OnceLock<Box<[AtomicI64; CHUNK]>>]>,
     total: AtomicI64,
     stripes: [Stripe; STRIPES],
     pub(crate) queues: Queues,
@@ -45,13 +61,7 @@ pub(crate) struct Account {
 
 impl Account {
     pub(crate) fn new(shared: &Queues) -> Self {
-        let (total, stripes, queues) = Default::default();
-        let account = Self {
-            slots: Slot::all().step_by(CHUNK).map(|_| OnceLock::new()).collect(),
-            total,
-            stripes,
-            queues,
-        };
+        let account = Self::default();
         account.queues.align_with(shared);
         account
     }
@@ -63,23 +73,11 @@ impl Account {
         &self.stripes[OWN.with(|own| *own) % STRIPES]
     }
 
-    pub(super) fn add(&self, slot: Slot, bytes: i64) {
-        let chunk =
-            self.slots[slot.index() / CHUNK].get_or_init(|| Box::new([const { AtomicI64::new(0) }; CHUNK]));
-        let slot = &chunk[slot.index() % CHUNK];
+    pub(super) fn add(&self, bytes: i64) {
         let pending = &self.stripe().pending;
-        slot.store(slot.load(Relaxed) + bytes, Relaxed);
         if (pending.fetch_add(bytes, Relaxed) + bytes).abs() >= BATCH {
             self.total.fetch_add(pending.swap(0, Relaxed), Relaxed);
         }
-    }
-
-    /// Takes a slot's total out.
-    pub(super) fn take(&self, slot: Slot) -> i64 {
-        let Some(chunk) = self.slots[slot.index() / CHUNK].get() else { return 0 };
-        let bytes = chunk[slot.index() % CHUNK].load(Relaxed);
-        self.add(slot, -bytes);
-        bytes
     }
 
     #[inline]

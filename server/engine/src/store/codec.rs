@@ -49,7 +49,7 @@ pub(crate) fn clear_cache() {
     CACHE.lock().clear();
 }
 
-/// What the dictionaries of one database share.
+/// What all dictionaries share.
 #[derive(Default)]
 #[repr(align(64))]
 pub(crate) struct Totals {
@@ -78,14 +78,7 @@ pub(crate) struct Encoder {
 }
 
 thread_local! {
-    static COMPRESSOR: RefCell<(CCtx<'static>, CodecCharge)> = RefCell::new({
-        let mut context = CCtx::create();
-        let format = CParameter::Format(FrameFormat::Magicless);
-        for parameter in [format, CParameter::ContentSizeFlag(false), CParameter::DictIdFlag(false)] {
-            context.set_parameter(parameter).expect("a valid parameter");
-        }
-        (context, CodecCharge::default())
-    });
+    static COMPRESSOR: RefCell<Option<(CCtx<'static>, CodecCharge)>> = const { RefCell::new(None) };
     static DECOMPRESSOR: RefCell<(DCtx<'static>, CodecCharge)> = RefCell::new({
         let mut context = DCtx::create();
         context.set_parameter(DParameter::Format(FrameFormat::Magicless)).expect("a valid parameter");
@@ -93,6 +86,21 @@ thread_local! {
         (context, charge)
     });
     static SPARE: Cell<Storage> = Cell::default();
+}
+
+fn new_compressor() -> (CCtx<'static>, CodecCharge) {
+    let mut context = CCtx::create();
+    let format = CParameter::Format(FrameFormat::Magicless);
+    for parameter in [format, CParameter::ContentSizeFlag(false), CParameter::DictIdFlag(false)] {
+        context.set_parameter(parameter).expect("a valid parameter");
+    }
+    (context, CodecCharge::default())
+}
+
+/// Frees this thread's context and buffer, which have grown with its longest value.
+pub(crate) fn release_scratch() {
+    COMPRESSOR.set(None);
+    SPARE.take();
 }
 
 #[derive(Default)]
@@ -254,7 +262,8 @@ impl Encoder {
     /// `None` unless that saves an eighth, after `overhead` more bytes.
     pub(crate) fn compress(&self, value: &[u8], overhead: usize) -> Option<Buffer> {
         let mut out = Buffer::with_capacity(zstd::zstd_safe::compress_bound(value.len()));
-        let len = COMPRESSOR.with_borrow_mut(|(context, charge)| {
+        let len = COMPRESSOR.with_borrow_mut(|compressor| {
+            let (context, charge) = compressor.get_or_insert_with(new_compressor);
             context.set_parameter(CParameter::CompressionLevel(self.level))?;
             let len = match &self.tables {
                 Some(tables) => context.compress_with_cdict(&mut out.storage.bytes, value, tables),

@@ -3,9 +3,12 @@
 //! A new value is compressed as it is stored, so every way of loading data compresses it. A value turns plain when it is edited or
 //! hot, but only within the memory that the background work has granted for that. A sweep compresses it again once it has cooled.
 //!
+//! Databases share one [`Group`]. One with memory rules of its own has another, because its limit decides what may stay plain.
+//!
 //! The counters are estimates that decide only when work is done, so relaxed updates suffice.
 
 use std::cell::Cell;
+use std::iter;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +18,7 @@ use parking_lot::RwLock;
 
 use super::codec::{Encoder, Totals, is_forced};
 use super::entry::{Entry, Heat, Streak};
-use crate::value::Kind;
+use crate::value::{Kind, Object};
 
 /// Shorter strings gain nothing, and longer ones would hold their slot's lock for milliseconds on each read.
 pub(crate) const LENGTHS: RangeInclusive<usize> = 64..=1 << 20;
@@ -27,21 +30,36 @@ const PROBE_EVERY: u64 = 127;
 /// A plain string asks for memory each time that it has grown past a multiple of this.
 const GROWTH_STEP: usize = 4096;
 
-/// As [`Signals::written`], makes training due whatever the size of the database.
+/// As [`Signals::written`], makes training due whatever the size of the group.
 pub(crate) const UNKNOWN: u64 = 1 << 62;
 
 pub(crate) struct Compression {
     pub(crate) is_on: AtomicBool,
-    databases: Box<[OnceLock<Box<Database>>]>,
+    pub(crate) totals: Arc<Totals>,
+    common: Group,
+    /// For each database. Absent until one is set apart.
+    apart: OnceLock<Box<[Apart]>>,
+    databases: usize,
+    hash_seed: u64,
 }
 
-/// The compression state of one database. Sizes are plain bytes.
-pub(crate) struct Database {
-    pub(crate) totals: Arc<Totals>,
+#[derive(Default)]
+struct Apart {
+    is_on: AtomicBool,
+    group: OnceLock<Box<Group>>,
+}
+
+/// The database that has a group to itself, or `None` for the common one.
+pub(crate) type GroupId = Option<usize>;
+
+/// The databases that share a dictionary and a sweep. Sizes are plain bytes.
+pub(crate) struct Group {
     pub(crate) untrained: Arc<Encoder>,
     /// Locked after any slot.
     pub(crate) encoder: RwLock<Arc<Encoder>>,
     pub(crate) signals: Signals,
+    /// A training has ended since the last reset, with or without a dictionary.
+    pub(crate) has_trained: AtomicBool,
     /// By the logarithm of the length.
     failures: [AtomicU8; 32],
 }
@@ -71,7 +89,7 @@ enum Edit {
 /// What commands and the background work tell each other.
 #[derive(Default)]
 pub(crate) struct Signals {
-    /// Rises with each [`Database::reset`], which voids training and sweeps in progress.
+    /// Rises with each [`Group::reset`], which voids training and sweeps in progress.
     pub(crate) epoch: AtomicU64,
     /// The strings written since the last training.
     pub(crate) written: AtomicU64,
@@ -109,8 +127,10 @@ impl Signals {
 }
 
 impl Compression {
-    pub(crate) fn new(databases: usize) -> Self {
-        Self { is_on: AtomicBool::new(false), databases: (0..databases).map(|_| OnceLock::new()).collect() }
+    pub(crate) fn new(databases: usize, hash_seed: u64) -> Self {
+        let totals = Arc::default();
+        let common = Group::new(&totals);
+        Self { is_on: AtomicBool::new(false), totals, common, apart: OnceLock::new(), databases, hash_seed }
     }
 
     #[inline]
@@ -118,37 +138,64 @@ impl Compression {
         self.is_on.load(Relaxed)
     }
 
-    pub(crate) fn database(&self, db: usize) -> &Database {
-        self.databases[db].get_or_init(|| {
-            let totals = Arc::default();
-            let untrained = Arc::new(Encoder::untrained(Arc::clone(&totals)));
-            let encoder = RwLock::new(Arc::clone(&untrained));
-            Box::new(Database {
-                totals,
-                untrained,
-                encoder,
-                signals: Signals::default(),
-                failures: Default::default(),
-            })
-        })
+    #[inline]
+    pub(crate) fn id_of(&self, db: usize) -> GroupId {
+        self.apart.get()?[db].is_on.load(Relaxed).then_some(db)
     }
 
-    pub(crate) fn databases(&self) -> impl Iterator<Item = (usize, &Database)> {
-        self.databases.iter().enumerate().filter_map(|(db, state)| Some((db, &**state.get()?)))
+    #[inline]
+    pub(crate) fn group(&self, id: GroupId) -> &Group {
+        match id.zip(self.apart.get()) {
+            Some((db, apart)) => apart[db].group.get_or_init(|| Box::new(Group::new(&self.totals))),
+            None => &self.common,
+        }
     }
 
-    /// Drops the dictionary of a database whose keys were removed or replaced.
-    pub(crate) fn reset(&self, db: usize) {
-        if self.is_on() {
-            self.database(db).reset();
+    #[inline]
+    fn group_of(&self, db: usize) -> &Group {
+        self.group(self.id_of(db))
+    }
+
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (GroupId, &Group)> {
+        let apart = self.apart.get().into_iter().flatten().enumerate();
+        let own = apart.filter(|(_, apart)| apart.is_on.load(Relaxed));
+        iter::once((None, &self.common))
+            .chain(own.filter_map(|(db, apart)| Some((Some(db), &**apart.group.get()?))))
+    }
+
+    /// Gives a database a group of its own, or returns it to the common one.
+    pub(crate) fn set_apart(&self, db: usize, is_apart: bool) {
+        if self.id_of(db).is_some() == is_apart {
+            return;
+        }
+        let apart = self.apart.get_or_init(|| (0..self.databases).map(|_| Apart::default()).collect());
+        apart[db].is_on.store(is_apart, Relaxed);
+        self.retrain(Some(db));
+        self.retrain(None);
+    }
+
+    /// Two databases have exchanged keys.
+    pub(crate) fn note_swap(&self, one: usize, other: usize) {
+        if self.id_of(one) != self.id_of(other) {
+            self.retrain(self.id_of(one));
+            self.retrain(self.id_of(other));
+        }
+    }
+
+    /// For a group that has gained or lost keys. It takes over no dictionary from them, since that has fragments of another group's.
+    fn retrain(&self, id: GroupId) {
+        // Values keep their dictionaries while compression is off.
+        if self.is_on() || self.totals.values.load(Relaxed) > 0 {
+            self.group(id).reset();
+            self.group(id).signals.is_stale.store(true, Relaxed);
         }
     }
 
     pub(super) fn note_cleared_slot(&self, db: usize) {
         if self.is_on() {
-            let database = self.database(db);
-            database.encoder.read().dictionary.is_stale.store(true, Relaxed);
-            database.signals.is_stale.store(true, Relaxed);
+            let group = self.group_of(db);
+            group.encoder.read().dictionary.is_stale.store(true, Relaxed);
+            group.signals.is_stale.store(true, Relaxed);
         }
     }
 
@@ -161,10 +208,15 @@ impl Compression {
         }
     }
 
-    /// Of one database, or of all.
+    /// Of one database's group, or of all.
     pub(crate) fn signals(&self, db: Option<usize>) -> impl Iterator<Item = &Signals> {
-        let chosen = db.map_or(&*self.databases, |db| self.databases.get(db..=db).unwrap_or_default());
-        chosen.iter().filter_map(|state| Some(&state.get()?.signals))
+        let all = db.is_none().then(|| self.groups().map(|(_, group)| group));
+        // A database that is apart has no group until it has had something to compress.
+        let own = db.and_then(|db| match self.id_of(db) {
+            Some(db) => self.apart.get()?[db].group.get().map(Box::as_ref),
+            None => Some(&self.common),
+        });
+        all.into_iter().flatten().chain(own).map(|group| &group.signals)
     }
 
     /// Encodes the value of a new key.
@@ -178,13 +230,14 @@ impl Compression {
     pub(crate) fn store(&self, db: usize, entry: &mut Entry, streak: Streak) {
         let len = entry.compressible().len();
         if LENGTHS.contains(&len) || (is_forced() && len > 0 && entry.kind() == Some(Kind::Hash)) {
-            let database = self.database(db);
-            let values = database.compress(entry, streak);
+            let group = self.group_of(db);
+            let values = group.compress(entry, streak);
             if values > 0 {
-                database.signals.written.fetch_add(values * len as u64, Relaxed);
-                database.signals.has_stored.store(true, Relaxed);
+                group.signals.written.fetch_add(values * len as u64, Relaxed);
+                group.signals.has_stored.store(true, Relaxed);
             }
         }
+        self.index_plain_hash(db, entry);
     }
 
     /// Counts a read of a compressed string, and decompresses it if it is hot.
@@ -229,10 +282,11 @@ impl Compression {
     /// without [`Self::edit`], and [stores](Self::store) it again.
     #[inline]
     pub(crate) fn must_recompress(&self, db: usize, entry: &mut Entry) -> Option<Streak> {
-        let streak = *entry.streak_mut().filter(|_| self.is_on())?;
-        let signals = &self.database(db).signals;
-        let is_allowed =
-            streak.is_hot() && signals.uncompressed.load(Relaxed) < signals.allowance.load(Relaxed);
+        let streak = *entry.streak_mut()?;
+        let signals = &self.group_of(db).signals;
+        let is_allowed = self.is_on()
+            && streak.is_hot()
+            && signals.uncompressed.load(Relaxed) < signals.allowance.load(Relaxed);
         if is_allowed || self.take_credit(db, entry) { None } else { Some(streak) }
     }
 
@@ -296,8 +350,24 @@ impl Compression {
             Edit::StayPlain { len, hot_len } => self.end_edit(db, entry, (len, hot_len)),
             Edit::Off => None,
         };
-        if let Some(streak) = streak {
-            self.store(db, entry, streak);
+        match streak {
+            Some(streak) => self.store(db, entry, streak),
+            None if self.is_on() => self.index_plain_hash(db, entry),
+            None => {}
+        }
+    }
+
+    /// Hashes are kept compact beyond the usual limits only to be compressed. One that stays plain would be searched linearly for nothing.
+    pub(crate) fn index_plain_hash(&self, db: usize, entry: &mut Entry) {
+        let len = entry.compressible().len();
+        let has_failed = entry.heat() == Heat::Incompressible;
+        if entry.encoding().is_some() || (len > 0 && !has_failed) {
+            return;
+        }
+        let Some(Object::Hash(hash)) = entry.object_mut() else { return };
+        // Few values shrink before the first training.
+        if hash.is_slow_to_search() && (len == 0 || self.group_of(db).has_trained.load(Relaxed)) {
+            hash.index(self.hash_seed);
         }
     }
 
@@ -317,7 +387,7 @@ impl Compression {
         if growth == 0 || !LENGTHS.contains(&len) {
             return true;
         }
-        let signals = &self.database(db).signals;
+        let signals = &self.group_of(db).signals;
         signals.take_credit(growth)
             || signals.uncompressed.load(Relaxed).saturating_add(growth) < signals.allowance.load(Relaxed)
     }
@@ -327,12 +397,12 @@ impl Compression {
         let len = entry.compressible().len();
         entry.set_heat(if LENGTHS.contains(&len) { Heat::Hot } else { Heat::Untried });
         if len > counted && LENGTHS.contains(&len) {
-            self.database(db).signals.uncompressed.fetch_add((len - counted) as u64, Relaxed);
+            self.group_of(db).signals.uncompressed.fetch_add((len - counted) as u64, Relaxed);
         }
     }
 
     fn take_credit(&self, db: usize, entry: &Entry) -> bool {
-        !is_forced() && self.database(db).signals.take_credit(entry.compressible().len() as u64)
+        !is_forced() && self.group_of(db).signals.take_credit(entry.compressible().len() as u64)
     }
 }
 
@@ -341,11 +411,24 @@ fn hot_len(entry: &Entry) -> usize {
     if matches!(entry.heat(), Heat::Hot | Heat::Cooling) { entry.compressible().len() } else { 0 }
 }
 
-impl Database {
+impl Group {
+    fn new(totals: &Arc<Totals>) -> Self {
+        let untrained = Arc::new(Encoder::untrained(Arc::clone(totals)));
+        let encoder = RwLock::new(Arc::clone(&untrained));
+        Self {
+            untrained,
+            encoder,
+            signals: Signals::default(),
+            has_trained: false.into(),
+            failures: Default::default(),
+        }
+    }
+
     pub(crate) fn reset(&self) {
         let mut encoder = self.encoder.write();
         *encoder = Arc::clone(&self.untrained);
         self.signals.epoch.fetch_add(1, Relaxed);
+        self.has_trained.store(false, Relaxed);
         self.signals.written.store(UNKNOWN, Relaxed);
         self.signals.phase.store(Phase::Working as u8, Relaxed);
         self.end_backoff();

@@ -66,7 +66,7 @@ impl SlotData {
     /// Tells running KEYS and DBSIZE commands of a change. `len` is the number of keys before it.
     #[inline]
     pub(super) fn note(&self, shared: &Shared, at: Place, len: usize, event: Event<'_>) {
-        if shared.journals.is_any.load(Relaxed) && self.gate == Gate::Open {
+        if shared.journals.is_any.load(Relaxed) && self.gate() == Gate::Open {
             shared.journals.note_in_each(shared, at, len, event);
         }
     }

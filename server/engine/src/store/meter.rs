@@ -42,7 +42,8 @@ impl<'a> Meter<'a> {
 
     pub(crate) fn add(self, bytes: i64) {
         if let Some(account) = self.account().filter(|_| bytes != 0) {
-            account.add(self.at.slot, bytes);
+            self.shared.slot_bytes.add(self.at.slot, bytes);
+            account.add(bytes);
         }
     }
 
@@ -127,7 +128,10 @@ impl<'a> Meter<'a> {
 
     /// Takes the slot's total out of the account.
     pub(crate) fn take(self) -> Option<i64> {
-        Some(self.account()?.take(self.at.slot))
+        let account = self.account()?;
+        let bytes = self.shared.slot_bytes.replace(self.at.slot, 0);
+        account.add(-bytes);
+        Some(bytes)
     }
 
     #[inline]

@@ -6,13 +6,14 @@ use std::sync::{Arc, OnceLock};
 use nuthatch_proto::ids::Timestamp;
 use parking_lot::Mutex;
 
-use crate::store::account::Account;
+use crate::store::account::{Account, SlotBytes};
 use crate::store::compression::Compression;
 use crate::store::entry::Entry;
 use crate::store::indexes::Indexes;
 use crate::store::journal::Journals;
 use crate::store::key_hash::KeyHash;
-use crate::store::occupied::Occupied;
+use crate::store::meter::Hooks;
+use crate::store::occupied::Occupancy;
 use crate::store::reclaim::Reclaim;
 use crate::store::slot::{Hashed, Place};
 use crate::store::stamp::{Kind, PolicyChange, Stamp, Used};
@@ -31,7 +32,8 @@ pub(crate) struct Shared {
     pub(crate) compression: Arc<Compression>,
     pub(crate) reclaim: Reclaim,
     pub(crate) adopter: Mutex<Option<Arc<dyn Adopter>>>,
-    pub(crate) occupied: Occupied,
+    pub(crate) occupancy: Occupancy,
+    pub(crate) slot_bytes: SlotBytes,
     pub(crate) indexes: Indexes,
     pub(crate) journals: Arc<Journals>,
     /// Whether a command for Memcached items has run. Until then, no read pays for noting that an item was read.
@@ -54,6 +56,7 @@ struct PerDatabase {
     /// Set by the first conversion of usage bits, because the engine has no clock when the policy is changed.
     policy_change: Mutex<Option<PolicyChange>>,
     account: OnceLock<Box<Account>>,
+    has_indexes: AtomicBool,
     index_bytes: Arc<AtomicUsize>,
 }
 
@@ -80,10 +83,11 @@ impl Shared {
         Self {
             hash: KeyHash::new(seed),
             tuned: Tuned::new(seed),
-            compression: Arc::new(Compression::new(databases)),
+            compression: Arc::new(Compression::new(databases, seed)),
             reclaim: Reclaim::default(),
             adopter: Mutex::new(None),
-            occupied: Occupied::default(),
+            occupancy: Occupancy::new(databases),
+            slot_bytes: SlotBytes::default(),
             journals: Arc::default(),
             serves_items: AtomicBool::new(false),
             indexes: Indexes::default(),
@@ -162,6 +166,18 @@ impl Shared {
     #[inline]
     pub(crate) fn existing_account(&self, db: usize) -> Option<&Account> {
         self.databases.get(db)?.account.get().map(Box::as_ref)
+    }
+
+    /// The hooks of a database in a slot that it enters. Whoever changes them then visits all slots.
+    pub(crate) fn hooks(&self, db: usize) -> Hooks {
+        let mut hooks = Hooks::empty();
+        hooks.set(Hooks::ACCOUNT, self.counts_databases.load(Ordering::Relaxed));
+        hooks.set(Hooks::INDEXES, self.databases[db].has_indexes.load(Ordering::Relaxed));
+        hooks
+    }
+
+    pub(crate) fn set_has_indexes(&self, db: usize, has_indexes: bool) {
+        self.databases[db].has_indexes.store(has_indexes, Ordering::Relaxed);
     }
 
     /// The memory of a database's search indexes.

@@ -1,4 +1,4 @@
-//! One hash slot: its lock, its gate, its table and its counts.
+//! One hash slot: its lock, its gate, and the keys that each database has in it.
 //!
 //! The lock is one byte and stands in the cache line that any command on the slot must read anyway. The gate says
 //! whether this node serves the slot now; it is read under the lock, so that routing may be stale and the gate not: a
@@ -6,12 +6,16 @@
 //!
 //! Between two commands of a script the slot is unlocked but reserved ([`crate::execute::reservation`]). Whatever changes or copies keys
 //! must respect that; [`SlotRef::force_lock`] does not.
+//!
+//! Lock, gate and reservation hold for all [`databases`].
 
 mod cell;
-mod handle;
-mod sparse;
+mod databases;
+mod keys;
+mod locks;
 mod usage;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -20,9 +24,10 @@ use nuthatch_proto::slot::Slot;
 use nuthatch_search::{Change, KeyType};
 use smallvec::SmallVec;
 
-pub(crate) use self::cell::SlotCell;
-pub(crate) use self::handle::{Defaults, GateState, Guard, SlotRef, Source};
-pub(crate) use self::sparse::SparseSlots;
+pub(crate) use self::cell::{Guard, SlotCell, SlotRef};
+use self::databases::{Extra, Label};
+pub(crate) use self::keys::Keys;
+pub(crate) use self::locks::Locks;
 use self::usage::{is_use_recorded, renew};
 use super::account::cost;
 use super::attention::Attention;
@@ -34,19 +39,15 @@ use super::stamp::{Stamp, Used};
 use super::table::{self, Table};
 use super::trace::{Action, KeyId};
 use crate::base::notice::Classes;
-use crate::base::{prefetch, work};
+use crate::base::work;
 use crate::store::context::Context;
 use crate::store::effect::Effect;
-use crate::store::key_hash::KeyHash;
 use crate::store::shared::Shared;
 use crate::store::waiter::Waiter;
 use crate::value::{Kind, Object};
 
 /// Background expiry removes at most so many fields of a hash under one lock.
 const FIELDS_AT_ONCE: usize = 256;
-
-/// How many buckets [`SlotData::next_entries`] reads.
-const BUCKETS_AT_ONCE: usize = 16;
 
 /// Whether a slot is served here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,37 +78,39 @@ impl Hashed<'_> {
     }
 }
 
-/// What the lock protects.
+/// What the lock protects. All methods work on the database that is [selected](Self::select).
 #[derive(Default)]
 pub(crate) struct SlotData {
-    pub(crate) gate: Gate,
+    label: Label,
     pub(crate) mark: Mark,
-    pub(crate) hooks: Hooks,
-    table: Table,
-    /// How many entries have a deadline, and the sum of those deadlines, each cut off at [`DEADLINE_CUT`].
-    expiring: u32,
-    deadlines: u64,
-    /// Who attends to keys of the slot, if anybody does.
-    attention: Option<Box<Attention>>,
-    /// How many entries are hashes of which fields have deadlines.
-    with_field_deadlines: u32,
+    keys: Keys,
+    extra: Option<Box<Extra>>,
 }
 
-/// Deadlines beyond this, in the year 2527, count as this in sums, so that a slot's sum does not overflow.
-const DEADLINE_CUT: u64 = 1 << 44;
+impl Deref for SlotData {
+    type Target = Keys;
 
-/// Where a slot is: effects carry it.
+    #[inline]
+    fn deref(&self) -> &Keys {
+        &self.keys
+    }
+}
+
+/// Keys on their way to another database or engine, with their bytes if those were counted.
+pub(crate) type Contents = (Keys, Option<i64>);
+
+/// A slot of a database. Places are ordered as slots are locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
-    pub(crate) db: usize,
     pub(crate) slot: Slot,
+    pub(crate) db: usize,
 }
 
 impl Place {
     /// A number in the order of places, which compares without a branch.
     #[inline]
     pub(crate) fn rank(self) -> usize {
-        self.db << 16 | self.slot.index()
+        self.slot.index() << 32 | self.db
     }
 
     /// Tells the sink of a change at this place, and notes it for those who attend to the key.
@@ -163,60 +166,41 @@ fn show_hidden_fields(shared: &Shared, entry: &mut Entry) {
 impl SlotData {
     #[inline]
     pub(crate) fn meter<'h>(&self, shared: &'h Shared, at: Place) -> Meter<'h> {
-        Meter { shared, at, hooks: self.hooks }
+        Meter { shared, at, hooks: self.label.hooks() }
     }
 
     /// Adds its entries to the database's account, or takes them out.
     pub(crate) fn set_counted(&mut self, shared: &Shared, at: Place, is_counted: bool) {
         let known = self.meter(shared, at).take();
-        self.hooks.set(Hooks::ACCOUNT, is_counted);
+        self.label.set_hook(Hooks::ACCOUNT, is_counted);
         self.book(shared, at, known);
     }
 
     fn book(&self, shared: &Shared, at: Place, known: Option<i64>) {
-        if self.hooks.contains(Hooks::ACCOUNT) {
+        if self.label.hooks().contains(Hooks::ACCOUNT) {
             self.meter(shared, at).add(known.unwrap_or_else(|| self.iter().map(cost).sum()));
         }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.table.len()
-    }
-
-    /// Whether it could be freed.
-    #[inline]
-    fn is_vacant(&self) -> bool {
-        self.len() == 0 && self.attention.is_none() && self.mark.is_free()
-    }
-
-    /// The heap memory that its keys are found by, in bytes.
-    pub(crate) fn table_bytes(&self) -> usize {
-        self.table.memory_bytes()
-    }
-
-    pub(crate) fn expiring(&self) -> usize {
-        self.expiring as usize
     }
 
     /// Whether anybody attends to a key of the slot.
     #[inline]
     pub(crate) fn is_attended(&self) -> bool {
-        self.attention.is_some()
+        self.attention().is_some()
     }
 
     /// Who attends to keys of the slot, to add to them.
     pub(crate) fn attention_mut(&mut self) -> &mut Attention {
-        self.attention.get_or_insert_default()
+        self.extra.get_or_insert_default().attention.get_or_insert_default()
     }
 
     /// Takes from those who attend to keys of the slot.
     pub(crate) fn attend_less(&mut self, less: impl FnOnce(&mut Attention)) {
-        if let Some(attention) = &mut self.attention {
+        let Some(extra) = &mut self.extra else { return };
+        if let Some(attention) = &mut extra.attention {
             less(attention);
-            if attention.is_empty() {
-                self.attention = None;
-            }
+            extra.attention.take_if(|attention| attention.is_empty());
         }
+        self.extra.take_if(|extra| extra.is_empty());
     }
 
     /// Tells those who watch a key that it changed.
@@ -228,8 +212,9 @@ impl SlotData {
     }
 
     /// Who attends to keys of the slot.
+    #[inline]
     pub(crate) fn attention(&self) -> Option<&Attention> {
-        self.attention.as_deref()
+        self.extra.as_ref()?.attention.as_deref()
     }
 
     /// Whether anybody waits for a key.
@@ -246,49 +231,12 @@ impl SlotData {
 
     /// Tells those who watch a key that is there and alive that it changed: all keys are about to go.
     pub(crate) fn touch_live(&mut self, shared: &Shared, now: Timestamp) {
-        let Self { table, attention: Some(attention), .. } = self else { return };
+        let Some(attention) = self.extra.as_mut().and_then(|extra| extra.attention.as_mut()) else { return };
         attention.touch_where(|key| {
-            let entry = table.locate(shared.hash.of(key), key).and_then(|place| table.get(place));
+            let entry = self.keys.get(shared.hashed(key));
             entry.is_some_and(|entry| entry.deadline().is_none_or(|deadline| deadline > now))
         });
         self.attend_less(|_| {});
-    }
-
-    /// Whether a hash in it has fields with deadlines.
-    pub(crate) fn has_field_deadlines(&self) -> bool {
-        self.with_field_deadlines > 0
-    }
-
-    /// How many entries there are about which somebody may have to come: because they expire, or a field of theirs does.
-    pub(crate) fn timed(&self) -> usize {
-        self.expiring as usize + self.with_field_deadlines as usize
-    }
-
-    /// Prefetches the bucket a key would be in.
-    #[inline]
-    pub(crate) fn prefetch_bucket(&self, hash: u64) {
-        self.table.prefetch_bucket(hash);
-    }
-
-    /// The address of the entry a key probably has.
-    #[inline]
-    pub(crate) fn entry_address(&self, hash: u64) -> Option<*const u8> {
-        self.table.entry_address(hash)
-    }
-
-    /// Where a key's entry is, whether or not its deadline has passed.
-    #[inline]
-    pub(crate) fn locate(&self, hash: u64, key: &[u8]) -> Option<table::Place> {
-        self.table.locate(hash, key)
-    }
-
-    /// The collection of the entry at a place, if it is one.
-    #[inline]
-    pub(crate) fn collection(&self, place: table::Place) -> Option<&Object> {
-        match self.table.get(place)?.value() {
-            ValueRef::Object(object) => Some(object),
-            ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_) => None,
-        }
     }
 
     /// The entry of a key, which counts as used; one whose deadline has passed is removed first, which emits its
@@ -297,7 +245,7 @@ impl SlotData {
     #[inline]
     pub(crate) fn live(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<&mut Entry> {
         let place = self.locate_live(cx, key, at)?;
-        let entry = self.table.get_mut(place)?;
+        let entry = self.keys.table.get_mut(place)?;
         if !is_use_recorded(cx, key.shared, at.db, entry) {
             renew(cx, key.shared, at.db, entry);
         }
@@ -308,13 +256,13 @@ impl SlotData {
     #[inline]
     pub(crate) fn unused(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<&mut Entry> {
         let place = self.locate_live(cx, key, at)?;
-        self.table.get_mut(place)
+        self.keys.table.get_mut(place)
     }
 
     /// Counts a key as used, and changes nothing else.
     pub(crate) fn note_use(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) {
         if let Some(entry) =
-            self.table.locate(key.hash, key.bytes).and_then(|place| self.table.get_mut(place))
+            self.keys.table.locate(key.hash, key.bytes).and_then(|place| self.keys.table.get_mut(place))
         {
             renew(cx, key.shared, at.db, entry);
         }
@@ -322,15 +270,15 @@ impl SlotData {
 
     /// Whether a key is still stored although its time has come, and is ours to remove.
     pub(crate) fn is_overdue(&self, now: Timestamp, key: Hashed<'_>) -> bool {
-        let entry = self.table.locate(key.hash, key.bytes).and_then(|place| self.table.get(place));
+        let entry = self.keys.table.locate(key.hash, key.bytes).and_then(|place| self.keys.table.get(place));
         !key.shared.is_passive() && entry.and_then(Entry::deadline).is_some_and(|deadline| deadline <= now)
     }
 
     /// The entry of a key as it is stored, whether or not its time or that of a field has come; it counts as used.
     pub(crate) fn stored(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<&mut Entry> {
         let meter = self.meter(key.shared, at);
-        let place = self.table.locate(key.hash, key.bytes)?;
-        let entry = self.table.get_mut(place)?;
+        let place = self.keys.table.locate(key.hash, key.bytes)?;
+        let entry = self.keys.table.get_mut(place)?;
         if !is_use_recorded(cx, key.shared, at.db, entry) {
             renew(cx, key.shared, at.db, entry);
         }
@@ -343,8 +291,8 @@ impl SlotData {
     /// The same for somebody who copies the key, which is no use of it.
     pub(crate) fn whole(&mut self, key: Hashed<'_>, at: Place) -> Option<&Entry> {
         let meter = self.meter(key.shared, at);
-        let place = self.table.locate(key.hash, key.bytes)?;
-        let entry = self.table.get_mut(place)?;
+        let place = self.keys.table.locate(key.hash, key.bytes)?;
+        let entry = self.keys.table.get_mut(place)?;
         if entry.has_field_deadlines() {
             meter.change(entry, |entry| show_hidden_fields(key.shared, entry));
         }
@@ -353,14 +301,14 @@ impl SlotData {
 
     #[inline]
     fn locate_live(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, at: Place) -> Option<table::Place> {
-        let place = self.table.locate(key.hash, key.bytes)?;
-        let is_live = !self.table.get(place)?.is_timed() || self.outlives(cx, key, place, at);
+        let place = self.keys.table.locate(key.hash, key.bytes)?;
+        let is_live = !self.keys.table.get(place)?.is_timed() || self.outlives(cx, key, place, at);
         is_live.then_some(place)
     }
 
     /// Whether an entry that has a deadline, or fields that do, is there after what is past its own was removed.
     fn outlives(&mut self, cx: &mut Context<'_>, key: Hashed<'_>, place: table::Place, at: Place) -> bool {
-        let Some(entry) = self.table.get(place) else { return false };
+        let Some(entry) = self.keys.table.get(place) else { return false };
         if entry.deadline().is_some_and(|deadline| deadline <= cx.now) {
             if !cx.sees_expired {
                 self.expire(cx, key, place, at);
@@ -394,7 +342,7 @@ impl SlotData {
         most: usize,
     ) -> bool {
         let meter = self.meter(key.shared, at);
-        let Some(entry) = self.table.get_mut(place) else { return true };
+        let Some(entry) = self.keys.table.get_mut(place) else { return true };
         let only_hides = cx.keep_expired || key.shared.is_passive();
         // Every read of such a hash comes here, so indexes hear only of removals.
         let is_empty = meter.change_as(None, entry, |entry| {
@@ -434,39 +382,12 @@ impl SlotData {
 
     /// Notes whether the entry of a key is a hash of which fields have deadlines, after those have changed.
     pub(crate) fn note_field_deadlines(&mut self, key: Hashed<'_>) {
-        let Some(place) = self.table.locate(key.hash, key.bytes) else { return };
-        let Some(entry) = self.table.get_mut(place) else { return };
+        let Some(place) = self.keys.table.locate(key.hash, key.bytes) else { return };
+        let Some(entry) = self.keys.table.get_mut(place) else { return };
         let before = entry.has_field_deadlines();
         entry.note_field_deadlines();
         let after = entry.has_field_deadlines();
-        self.count_field_deadlines(before, after);
-    }
-
-    #[inline]
-    fn count_field_deadlines(&mut self, before: bool, after: bool) {
-        if before != after {
-            self.with_field_deadlines = self.with_field_deadlines + u32::from(after) - u32::from(before);
-        }
-    }
-
-    /// Keeps the counts when an entry's deadline becomes another one.
-    #[inline]
-    fn count_deadline(&mut self, before: Option<Timestamp>, after: Option<Timestamp>) {
-        if before != after {
-            let cut = |deadline: Option<Timestamp>| deadline.map_or(0, |d| d.0.min(DEADLINE_CUT));
-            self.expiring = self.expiring + u32::from(after.is_some()) - u32::from(before.is_some());
-            self.deadlines = self.deadlines.wrapping_add(cut(after)).wrapping_sub(cut(before));
-        }
-    }
-
-    /// How long the entries with a deadline have left, in milliseconds, all together.
-    pub(crate) fn time_left(&self, now: Timestamp) -> u64 {
-        self.deadlines.saturating_sub(now.0.saturating_mul(u64::from(self.expiring)))
-    }
-
-    /// Shows the entries that [`Self::expire_near`] looks at.
-    pub(crate) fn near<'a>(&'a self, leading: u32, bits: u32, visit: impl FnMut(&'a Entry)) {
-        self.table.near(u64::from(leading), bits, visit);
+        self.keys.count_field_deadlines(before, after);
     }
 
     /// Removes the expired ones of the entries whose hashes have these leading bits in their order, and expired fields of
@@ -480,7 +401,7 @@ impl SlotData {
         bits: u32,
     ) -> SmallVec<[(u64, Timestamp); 1]> {
         let mut near: SmallVec<[Box<[u8]>; 1]> = SmallVec::new();
-        self.table.near(u64::from(leading), bits, |entry| {
+        self.keys.table.near(u64::from(leading), bits, |entry| {
             let is_due = |deadline: Timestamp| deadline <= cx.now;
             let has_call =
                 || matches!(entry.value(), ValueRef::Object(object) if object.expiring().is_some());
@@ -491,15 +412,16 @@ impl SlotData {
         let mut calls = SmallVec::new();
         for key in near {
             let key = shared.hashed(&key);
-            let Some(place) = self.table.locate(key.hash, key.bytes) else { continue };
+            let Some(place) = self.keys.table.locate(key.hash, key.bytes) else { continue };
             let has_expired =
-                self.table.get(place).and_then(Entry::deadline).is_some_and(|time| time <= cx.now);
+                self.keys.table.get(place).and_then(Entry::deadline).is_some_and(|time| time <= cx.now);
             let is_left = if has_expired {
                 self.outlives(cx, key, place, at)
             } else {
                 self.expire_fields(cx, key, place, at, FIELDS_AT_ONCE)
             };
             let hash = self
+                .keys
                 .table
                 .get_mut(place)
                 .filter(|_| is_left)
@@ -511,12 +433,12 @@ impl SlotData {
     }
 
     fn remove_at(&mut self, shared: &Shared, place: table::Place, at: Place) -> Option<Entry> {
-        let entry = self.table.remove(&shared.hash, place)?;
+        let entry = self.keys.table.remove(&shared.hash, place)?;
         self.meter(shared, at).remove(&entry);
-        self.note(shared, at, self.table.len() + 1, Event::Remove(&entry));
-        self.count_deadline(entry.deadline(), None);
-        self.count_field_deadlines(entry.has_field_deadlines(), false);
-        if let Some(attention) = &self.attention {
+        self.note(shared, at, self.keys.table.len() + 1, Event::Remove(&entry));
+        self.keys.count_deadline(entry.deadline(), None);
+        self.keys.count_field_deadlines(entry.has_field_deadlines(), false);
+        if let Some(attention) = self.attention() {
             attention.recall(entry.key());
         }
         Some(entry)
@@ -556,8 +478,8 @@ impl SlotData {
             key.shared.reclaim.entry(old);
         }
         key.trace(cx.now, at.db, Action::Write, Some(entry));
-        self.count_deadline(before, after);
-        self.count_field_deadlines(had_fields, false);
+        self.keys.count_deadline(before, after);
+        self.keys.count_field_deadlines(had_fields, false);
         after
     }
 
@@ -582,8 +504,8 @@ impl SlotData {
         {
             key.shared.reclaim.entry(old);
         }
-        self.count_deadline(before, deadline);
-        self.count_field_deadlines(had_fields, false);
+        self.keys.count_deadline(before, deadline);
+        self.keys.count_field_deadlines(had_fields, false);
     }
 
     /// Adds an entry whose key is not in the slot.
@@ -597,48 +519,43 @@ impl SlotData {
         let meter = self.meter(key.shared, at);
         key.shared.compression.insert(at.db, &mut entry);
         meter.insert(&entry);
-        self.note(key.shared, at, self.table.len(), Event::Insert(&entry));
-        if self.gate == Gate::Open {
+        self.note(key.shared, at, self.keys.table.len(), Event::Insert(&entry));
+        if self.gate() == Gate::Open {
             key.trace(cx.now, at.db, Action::Write, Some(&entry));
         }
         entry.set_stamp(Stamp::initial(key.shared.uses(at.db), key.shared.queues(at.db), key.hash, cx.now));
-        self.count_deadline(None, entry.deadline());
-        self.count_field_deadlines(false, entry.has_field_deadlines());
+        self.keys.count_deadline(None, entry.deadline());
+        self.keys.count_field_deadlines(false, entry.has_field_deadlines());
         if entry.kind() == Some(Kind::Stream) {
             key.shared.had_streams.store(true, Ordering::Relaxed);
         }
-        if self.table.len() == 0 {
-            key.shared.occupied.note(at);
+        if self.keys.table.len() == 0 {
+            key.shared.occupancy.note(at);
         }
-        let place = self.table.insert(&key.shared.hash, key.hash, entry);
-        self.table.get(place)
+        let place = self.keys.table.insert(&key.shared.hash, key.hash, entry);
+        self.keys.table.get(place)
     }
 
     /// Says of a key how it was used elsewhere, as far as the policy asks.
     pub(crate) fn set_used(&mut self, key: Hashed<'_>, at: Place, now: Timestamp, used: Used) {
         let Some(stamp) = used.stamp(now, key.shared.uses(at.db), key.shared.queues(at.db)) else { return };
-        let place = self.table.locate(key.hash, key.bytes);
-        if let Some(entry) = place.and_then(|place| self.table.get_mut(place)) {
+        let place = self.keys.table.locate(key.hash, key.bytes);
+        if let Some(entry) = place.and_then(|place| self.keys.table.get_mut(place)) {
             entry.set_stamp(stamp);
         }
     }
 
     /// Says of a key, if it is there, how it was used.
     pub(crate) fn set_stamp(&mut self, shared: &Shared, key: &[u8], stamp: Stamp) {
-        let place = self.table.locate(shared.hash.of(key), key);
-        if let Some(entry) = place.and_then(|place| self.table.get_mut(place)) {
+        let place = self.keys.table.locate(shared.hash.of(key), key);
+        if let Some(entry) = place.and_then(|place| self.keys.table.get_mut(place)) {
             entry.set_stamp(stamp);
         }
     }
 
-    /// The entry of a key, expired or not.
-    pub(crate) fn get(&self, key: Hashed<'_>) -> Option<&Entry> {
-        self.table.get(self.table.locate(key.hash, key.bytes)?)
-    }
-
     /// Takes the entry out, expired or not.
     pub(crate) fn remove(&mut self, key: Hashed<'_>, at: Place) -> Option<Entry> {
-        let place = self.table.locate(key.hash, key.bytes)?;
+        let place = self.keys.table.locate(key.hash, key.bytes)?;
         self.remove_at(key.shared, place, at)
     }
 
@@ -651,11 +568,11 @@ impl SlotData {
     /// Sets or clears the deadline of a key that is there; whether it is.
     pub(crate) fn set_deadline(&mut self, key: Hashed<'_>, at: Place, deadline: Option<Timestamp>) -> bool {
         let meter = self.meter(key.shared, at);
-        let Some(place) = self.table.locate(key.hash, key.bytes) else { return false };
-        let Some(entry) = self.table.get_mut(place) else { return false };
+        let Some(place) = self.keys.table.locate(key.hash, key.bytes) else { return false };
+        let Some(entry) = self.keys.table.get_mut(place) else { return false };
         let before = entry.deadline();
         meter.change_as(Some(Change::Expiry), entry, |entry| entry.set_deadline(deadline));
-        self.count_deadline(before, deadline);
+        self.keys.count_deadline(before, deadline);
         true
     }
 
@@ -668,7 +585,7 @@ impl SlotData {
         change: impl FnOnce(&mut Entry),
     ) {
         let meter = self.meter(shared, at);
-        if let Some(entry) = self.table.get_mut(place) {
+        if let Some(entry) = self.keys.table.get_mut(place) {
             meter.change_as(None, entry, change);
             let key = shared.hashed(entry.key());
             key.trace(Timestamp(0), at.db, Action::Resize, Some(entry));
@@ -677,90 +594,26 @@ impl SlotData {
 
     /// See [`Table::relocate`].
     pub(crate) fn relocate(&mut self, hash: u64, key: &[u8], address: usize) -> bool {
-        self.table.relocate(hash, key, address)
+        self.keys.table.relocate(hash, key, address)
     }
 
     /// See [`Table::part`].
     pub(crate) fn part(&mut self, at: &mut table::Position) -> Option<table::Part<'_>> {
-        self.table.part(at)
+        self.keys.table.part(at)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.table.iter()
-    }
-
-    /// Prefetches the first entries for a pass over the slot, so that their cache misses overlap.
-    pub(crate) fn prefetch_entries(&self) {
-        const KEYS: usize = 256;
-        const BYTES: usize = 128 * 1024;
-        self.iter().take(KEYS).for_each(|entry| prefetch::line(entry.address()));
-        let _ = self.iter().take(KEYS).try_fold(BYTES, |left, entry| left.checked_sub(entry.prefetch_body()));
-    }
-
-    /// Shows the entries of the cursor's bucket; the next cursor, 0 after the last bucket.
-    pub(crate) fn scan<'a>(&'a self, cursor: u64, visit: impl FnMut(&'a Entry)) -> u64 {
-        self.table.scan(cursor, visit)
-    }
-
-    /// The entries of the next few buckets, prefetched. The cursor is 0 again after the last. Unlike [`Self::scan`], it repeats no key.
-    pub(crate) fn next_entries(&self, hasher: &KeyHash, cursor: &mut u64) -> SmallVec<[&Entry; 256]> {
-        let first = *cursor;
-        let mut entries = SmallVec::new();
-        for bucket in 0..BUCKETS_AT_ONCE {
-            *cursor = self.scan(*cursor, |entry| {
-                // After a resize, the cursor may point into the middle of a bucket.
-                if bucket > 0 || first == 0 || Table::point(hasher.of(entry.key())) >= first {
-                    prefetch::line(entry.address());
-                    entries.push(entry);
-                }
-            });
-            if *cursor == 0 {
-                break;
-            }
-        }
-        entries
-    }
-
-    /// An entry that is `wanted`, chosen by the dice, if there is one.
-    pub(crate) fn random(&self, dice: u64, wanted: impl Fn(&Entry) -> bool) -> Option<&Entry> {
-        self.table.random(dice, wanted)
-    }
-
-    /// Shows those of about `count` entries, chosen by the dice, that are `wanted`, and one at least if there is one.
-    pub(crate) fn sample<'a>(
-        &'a self,
-        dice: u64,
-        count: usize,
-        wanted: impl Fn(&Entry) -> bool,
-        visit: impl FnMut(&'a Entry),
-    ) {
-        self.table.sample(dice, count, wanted, visit);
-    }
-
-    /// Exchanges the keys with those of another slot; the gates stay.
-    pub(crate) fn swap(
-        &mut self,
-        (shared, here): (&Shared, Place),
-        other: &mut Self,
-        (other_shared, there): (&Shared, Place),
-    ) {
-        let (leaving, arriving) = (self.meter(shared, here).take(), other.meter(other_shared, there).take());
+    /// Replaces the keys, and returns the former ones.
+    pub(crate) fn exchange(&mut self, shared: &Shared, at: Place, (keys, bytes): Contents) -> Contents {
+        let former_bytes = self.meter(shared, at).take();
         shared.trace.note_bulk_change();
-        self.note(shared, here, self.len(), Event::Clear);
-        other.note(other_shared, there, other.table.len(), Event::Clear);
-        std::mem::swap(&mut self.table, &mut other.table);
-        std::mem::swap(&mut self.expiring, &mut other.expiring);
-        std::mem::swap(&mut self.deadlines, &mut other.deadlines);
-        std::mem::swap(&mut self.with_field_deadlines, &mut other.with_field_deadlines);
-        self.book(shared, here, arriving);
-        other.book(other_shared, there, leaving);
-        self.meter(shared, here).mark_slot();
-        other.meter(other_shared, there).mark_slot();
-        for (slot, shared, place) in [(&*self, shared, here), (&*other, other_shared, there)] {
-            if slot.len() > 0 {
-                shared.occupied.note(place);
-            }
+        self.note(shared, at, self.len(), Event::Clear);
+        let former = std::mem::replace(&mut self.keys, keys);
+        self.book(shared, at, bytes);
+        self.meter(shared, at).mark_slot();
+        if self.len() > 0 {
+            shared.occupancy.note(at);
         }
+        (former, former_bytes)
     }
 
     /// Removes everything.
@@ -768,15 +621,14 @@ impl SlotData {
         self.meter(shared, at).take();
         if self.len() > 0 {
             self.meter(shared, at).mark_slot();
-            self.note(shared, at, self.table.len(), Event::Clear);
+            self.note(shared, at, self.keys.table.len(), Event::Clear);
         }
-        if self.gate == Gate::Open && self.len() > 0 {
+        if self.gate() == Gate::Open && self.len() > 0 {
             shared.compression.note_cleared_slot(at.db);
         }
-        if let Some(attention) = &self.attention {
+        if let Some(attention) = self.attention() {
             attention.awaited().for_each(|key| attention.recall(key));
         }
-        (self.expiring, self.deadlines, self.with_field_deadlines) = (0, 0, 0);
-        std::mem::take(&mut self.table)
+        std::mem::take(&mut self.keys).table
     }
 }

@@ -1,6 +1,6 @@
 //! The hash table of one slot.
 //!
-//! While it is small, as nearly all are, the table is one [`Segment`]; beyond some thousand keys it is a directory of
+//! While it is small, as nearly all are, the table is one entry or one [`Segment`]; beyond some thousand keys it is a directory of
 //! segments, each for the hashes that begin with the same bits, and a segment that is full is split in two. So the
 //! table grows in steps that take microseconds however many keys it has, and shrinks as it empties.
 //!
@@ -36,12 +36,14 @@ const PROBES: usize = 32;
 pub(crate) struct Table(Form);
 
 enum Form {
+    /// A single entry needs no bucket. Most tables of a small database are such.
+    Lone(Entry),
     One(Segment),
     Many(Box<Directory>),
 }
 
 /// Where an entry lies, until the table changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     segment: u32,
     within: segment::Place,
@@ -78,6 +80,7 @@ fn fingerprint(hash: u64, depth: u8) -> Fingerprint {
 impl Table {
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
+            Form::Lone(_) => 1,
             Form::One(segment) => segment.len(),
             Form::Many(directory) => directory.len,
         }
@@ -88,72 +91,101 @@ impl Table {
         self.segments().iter().map(Segment::memory_bytes).sum()
     }
 
+    /// The segment at a point of the order. The error is the lone entry.
     #[inline]
-    fn segment_of(&self, hash: u64) -> (u32, &Segment) {
+    fn segment_at(&self, order: u64) -> Result<(u32, &Segment), &Entry> {
         match &self.0 {
-            Form::One(segment) => (0, segment),
-            Form::Many(directory) => directory.of(order(hash)),
-        }
-    }
-
-    #[inline]
-    fn segment_mut(&mut self, index: u32) -> Option<&mut Segment> {
-        match &mut self.0 {
-            Form::One(segment) => Some(segment),
-            Form::Many(directory) => directory.segments.get_mut(index as usize),
+            Form::One(segment) => Ok((0, segment)),
+            Form::Many(directory) => Ok(directory.of(order)),
+            Form::Lone(entry) => Err(entry),
         }
     }
 
     fn segments(&self) -> &[Segment] {
         match &self.0 {
+            Form::Lone(_) => &[],
             Form::One(segment) => std::slice::from_ref(segment),
             Form::Many(directory) => &directory.segments,
         }
     }
 
+    fn lone(&self) -> Option<&Entry> {
+        if let Form::Lone(entry) = &self.0 { Some(entry) } else { None }
+    }
+
     #[inline]
     pub(crate) fn locate(&self, hash: u64, key: &[u8]) -> Option<Place> {
-        let (index, segment) = self.segment_of(hash);
-        let within = segment.locate(fingerprint(hash, segment.depth), key)?;
-        Some(Place { segment: index, within })
+        match self.segment_at(order(hash)) {
+            Ok((index, segment)) => {
+                Some(Place { segment: index, within: segment.locate(fingerprint(hash, segment.depth), key)? })
+            }
+            Err(lone) => (lone.mark() == fingerprint(hash, 0).mark && lone.key() == key).then(Place::default),
+        }
     }
 
     #[inline]
     pub(crate) fn get(&self, place: Place) -> Option<&Entry> {
-        self.segments().get(place.segment as usize)?.get(place.within)
+        match &self.0 {
+            Form::One(segment) => segment.get(place.within),
+            Form::Many(directory) => directory.segments.get(place.segment as usize)?.get(place.within),
+            Form::Lone(entry) => Some(entry),
+        }
     }
 
     #[inline]
     pub(crate) fn get_mut(&mut self, place: Place) -> Option<&mut Entry> {
-        self.segment_mut(place.segment)?.get_mut(place.within)
+        match &mut self.0 {
+            Form::One(segment) => segment.get_mut(place.within),
+            Form::Many(directory) => {
+                directory.segments.get_mut(place.segment as usize)?.get_mut(place.within)
+            }
+            Form::Lone(entry) => Some(entry),
+        }
     }
 
     /// Prefetches the bucket a key would be in.
     #[inline]
     pub(crate) fn prefetch_bucket(&self, hash: u64) {
-        let (_, segment) = self.segment_of(hash);
-        segment.prefetch_home(fingerprint(hash, segment.depth).mark);
+        if let Ok((_, segment)) = self.segment_at(order(hash)) {
+            segment.prefetch_home(fingerprint(hash, segment.depth).mark);
+        }
     }
 
     /// The address of the entry a key probably has, told without touching it.
     #[inline]
     pub(crate) fn entry_address(&self, hash: u64) -> Option<*const u8> {
-        let (_, segment) = self.segment_of(hash);
-        segment.likely(fingerprint(hash, segment.depth)).map(Entry::address)
+        match self.segment_at(order(hash)) {
+            Ok((_, segment)) => segment.likely(fingerprint(hash, segment.depth)).map(Entry::address),
+            Err(lone) => Some(lone.address()),
+        }
     }
 
     /// Adds an entry whose key is not in the table.
-    pub(crate) fn insert(&mut self, hasher: &KeyHash, hash: u64, entry: Entry) -> Place {
-        while self.segment_of(hash).1.is_full(order(hash)) {
+    pub(crate) fn insert(&mut self, hasher: &KeyHash, hash: u64, mut entry: Entry) -> Place {
+        while self.segment_at(order(hash)).is_ok_and(|(_, segment)| segment.is_full(order(hash))) {
             if !self.split(hasher, hash) {
                 break;
             }
         }
         match &mut self.0 {
+            Form::One(segment) if segment.len() == 0 => {
+                entry.set_mark(fingerprint(hash, 0).mark);
+                self.0 = Form::Lone(entry);
+                Place::default()
+            }
             Form::One(segment) => Place { segment: 0, within: segment.insert(fingerprint(hash, 0), entry) },
             Form::Many(directory) => {
                 directory.len += 1;
                 directory.insert(hash, entry)
+            }
+            Form::Lone(_) => {
+                let mut segment = Segment::default();
+                if let Form::Lone(first) = std::mem::take(self).0 {
+                    segment.insert(fingerprint(hasher.of(first.key()), 0), first);
+                }
+                let within = segment.insert(fingerprint(hash, 0), entry);
+                self.0 = Form::One(segment);
+                Place { segment: 0, within }
             }
         }
     }
@@ -167,47 +199,64 @@ impl Table {
             self.0 = Form::Many(Box::new(Directory { depth: 0, index: vec![0], segments, len }));
         }
         match &mut self.0 {
-            Form::One(_) => false,
+            Form::Lone(_) | Form::One(_) => false,
             Form::Many(directory) => directory.split(hasher, hash),
         }
     }
 
     /// Takes out the entry at a place that was located since the last change.
     pub(crate) fn remove(&mut self, hasher: &KeyHash, place: Place) -> Option<Entry> {
-        let entry = self.segment_mut(place.segment)?.remove(place.within)?;
-        if let Form::Many(directory) = &mut self.0 {
-            directory.len -= 1;
-            if directory.len < SMALL {
-                let mut small = Segment::with_capacity(0, directory.len);
-                for entry in directory.segments.iter_mut().flat_map(Segment::drain) {
-                    small.insert(fingerprint(hasher.of(entry.key()), 0), entry);
+        match &mut self.0 {
+            Form::Lone(_) => match std::mem::take(self).0 {
+                Form::Lone(entry) => Some(entry),
+                Form::One(_) | Form::Many(_) => None,
+            },
+            Form::One(segment) => {
+                let entry = segment.remove(place.within)?;
+                if segment.len() == 1 {
+                    self.0 = Form::Lone(segment.drain().next()?);
                 }
-                self.0 = Form::One(small);
+                Some(entry)
+            }
+            Form::Many(directory) => {
+                let entry = directory.segments.get_mut(place.segment as usize)?.remove(place.within)?;
+                directory.len -= 1;
+                if directory.len < SMALL {
+                    let mut small = Segment::with_capacity(0, directory.len);
+                    for entry in directory.segments.iter_mut().flat_map(Segment::drain) {
+                        small.insert(fingerprint(hasher.of(entry.key()), 0), entry);
+                    }
+                    self.0 = Form::One(small);
+                }
+                Some(entry)
             }
         }
-        Some(entry)
     }
 
     /// All entries, taken out one by one.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = Entry> + Send {
-        let segments = match self.0 {
-            Form::One(segment) => vec![segment],
-            Form::Many(directory) => directory.segments,
+        let (lone, segments) = match self.0 {
+            Form::Lone(entry) => (Some(entry), Vec::new()),
+            Form::One(segment) => (None, vec![segment]),
+            Form::Many(directory) => (None, directory.segments),
         };
-        segments.into_iter().flat_map(|mut segment| segment.drain())
+        lone.into_iter().chain(segments.into_iter().flat_map(|mut segment| segment.drain()))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.segments().iter().flat_map(Segment::iter)
+        self.lone().into_iter().chain(self.segments().iter().flat_map(Segment::iter))
     }
 
     /// Shows the entries of the bucket at a cursor; the next cursor, 0 after the last bucket.
-    pub(crate) fn scan<'a>(&'a self, cursor: u64, visit: impl FnMut(&'a Entry)) -> u64 {
+    pub(crate) fn scan<'a>(&'a self, cursor: u64, mut visit: impl FnMut(&'a Entry)) -> u64 {
         // Whatever a client sends as a cursor is some point of the order.
         let from = cursor << (64 - CURSOR_BITS);
-        let segment = match &self.0 {
-            Form::One(segment) => segment,
-            Form::Many(directory) => directory.of(from).1,
+        let segment = match self.segment_at(from) {
+            Ok((_, segment)) => segment,
+            Err(lone) => {
+                visit(lone);
+                return 0;
+            }
         };
         let depth = u32::from(segment.depth);
         let mark = (from << depth >> 48) as u16;
@@ -233,9 +282,11 @@ impl Table {
 
     /// Shows the entries whose hashes begin with these bits in their order, and perhaps some of their neighbours.
     pub(crate) fn near<'a>(&'a self, leading: u64, bits: u32, mut visit: impl FnMut(&'a Entry)) {
+        let mark = (leading << (64 - bits) >> 48) as u16;
         match &self.0 {
+            Form::Lone(entry) if entry.mark() == mark => visit(entry),
+            Form::Lone(_) => {}
             Form::One(segment) => {
-                let mark = (leading << (64 - bits) >> 48) as u16;
                 segment.scan(mark, |entry| {
                     if entry.mark() == mark {
                         visit(entry);
@@ -257,6 +308,9 @@ impl Table {
 
     /// An entry that is `wanted`, if there is one. The choice is uniform unless wanted entries are rare.
     pub(crate) fn random(&self, dice: u64, wanted: impl Fn(&Entry) -> bool) -> Option<&Entry> {
+        if let Some(lone) = self.lone() {
+            return wanted(lone).then_some(lone);
+        }
         let mut rng = Rng::new(dice);
         let segments = self.segments();
         // Rejection sampling, as if all segments had the same size.
@@ -288,7 +342,11 @@ impl Table {
         wanted: impl Fn(&Entry) -> bool,
         mut visit: impl FnMut(&'a Entry),
     ) {
-        let (index, segment) = self.segment_of(dice);
+        let (index, segment) = match self.segment_at(order(dice)) {
+            Ok(found) => found,
+            Err(lone) if wanted(lone) => return visit(lone),
+            Err(_) => return,
+        };
         let segments = self.segments();
         let (before, from) = segment.split_at_home(fingerprint(dice, segment.depth).mark);
         let mut seen = 0;
@@ -438,6 +496,24 @@ mod tests {
         assert!(matches!(checked.table.0, Form::One(_)));
         (19_990..20_000).for_each(|number| checked.remove(number));
         assert_eq!(checked.table.iter().count(), 0);
+    }
+
+    #[test]
+    fn a_single_entry_has_no_bucket() {
+        let mut checked = Checked::new();
+        for (number, is_inserted, buckets) in
+            [(1, true, 0), (2, true, 1), (1, false, 0), (3, false, 0), (2, false, 0)]
+        {
+            if is_inserted {
+                checked.insert(number);
+            } else {
+                checked.remove(number);
+            }
+            checked.check();
+            let mut seen = BTreeSet::new();
+            assert_eq!(checked.scan(0, 1, &mut seen), 0);
+            assert_eq!((seen.len(), checked.table.memory_bytes()), (checked.keys.len(), 64 * buckets));
+        }
     }
 
     /// All were split within a fiftieth of the way from one size to twice that, which held a replica's thread for 100 ms.

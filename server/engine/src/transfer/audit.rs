@@ -18,11 +18,10 @@ use nuthatch_proto::slot::Slot;
 use crate::base::time_shift::TimeShift;
 use crate::base::work;
 use crate::engine::Engine;
-use crate::engine::everywhere::PATIENCE;
-use crate::engine::locked::Guard;
+use crate::engine::locking::PATIENCE;
 use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::mark::Respect;
-use crate::store::slot::Place;
+use crate::store::slot::{Place, SlotData};
 use crate::transfer::digest::{self, Digest, SPAN, SlotDigest};
 use crate::value::stream::{Position, StreamChange};
 use crate::value::{IntegerText, Item, Object};
@@ -38,8 +37,6 @@ const STEP: usize = 32;
 
 /// A longer name is not sent.
 const NAME_MAX: usize = 64 * 1024;
-
-type Slots<'e> = [(Place, Guard<'e>)];
 
 /// A part of a slot.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -121,8 +118,8 @@ impl Audit {
         !self.tasks.is_empty() || self.again.is_some()
     }
 
-    fn is_small(&self, slots: &Slots<'_>) -> bool {
-        let mut entries = slots.iter().flat_map(|(_, slot)| slot.iter());
+    fn is_small(&self, data: &SlotData) -> bool {
+        let mut entries = data.all_keys().flat_map(|(_, slot)| slot.iter());
         entries.try_fold(self.effort, |left, entry| left.checked_sub(STEP + entry.plain_bytes())).is_some()
     }
 }
@@ -132,21 +129,22 @@ impl Engine {
     /// None if it is over, and while a slow command has the slot.
     pub fn audit_on<T>(&self, audit: &mut Audit, at: impl Fn() -> T) -> Option<(Sum, T)> {
         let &slot = audit.slots.front()?;
-        let (mut slots, at) = self.lock_everywhere(slot, PATIENCE, Respect::ALL_AFTER_SPIN, at)?;
+        let mut data = self.cell(slot).lock(PATIENCE, Respect::ALL_AFTER_SPIN)?;
+        let at = at();
         if !audit.is_begun() {
-            slots.iter().for_each(|(_, slot)| slot.prefetch_entries());
+            data.all_keys().for_each(|(_, slot)| slot.prefetch_entries());
         }
         let _step = work::Step::begin("a digest check");
-        if !audit.is_begun() && !audit.is_small(&slots) {
-            let keys = slots.iter().map(|(place, slot)| Task {
-                db: place.db,
+        if !audit.is_begun() && !audit.is_small(&data) {
+            let keys = data.keys_from(0).into_iter().map(|(db, slot)| Task {
+                db,
                 left: 2 * slot.len(),
                 ..Task::default()
             });
             audit.tasks.extend(keys);
         }
         let next =
-            audit.again.take().or_else(|| audit.tasks.pop().map(|task| self.choose(audit, task, &mut slots)));
+            audit.again.take().or_else(|| audit.tasks.pop().map(|task| self.choose(audit, task, &mut data)));
         let excerpt = next.map(|(excerpt, longest)| {
             let offset = excerpt.offset + SPAN;
             audit.again = (offset < longest).then(|| (Excerpt { offset, ..excerpt.clone() }, longest));
@@ -155,49 +153,46 @@ impl Engine {
         if !audit.is_begun() {
             audit.slots.pop_front();
         }
-        let found = self.digest_locked(&mut slots, excerpt.as_ref(), audit.shift);
+        let found = self.digest_locked(&mut data, excerpt.as_ref(), audit.shift);
         Some((Sum { slot, excerpt, found }, at))
     }
 
     /// The digest of a part of a slot, or of all, with the number of all its keys.
     pub fn digest_excerpt(&self, slot: Slot, excerpt: Option<&Excerpt>) -> SlotDigest {
-        self.digest_locked(&mut self.force_lock_everywhere(slot, || ()).0, excerpt, TimeShift::ZERO)
+        self.digest_locked(&mut self.cell(slot).force_lock(), excerpt, TimeShift::ZERO)
     }
 
-    fn digest_locked(
-        &self,
-        slots: &mut Slots<'_>,
-        excerpt: Option<&Excerpt>,
-        shift: TimeShift,
-    ) -> SlotDigest {
-        let Some(excerpt) = excerpt else { return digest::of_slot(slots, shift) };
+    fn digest_locked(&self, data: &mut SlotData, excerpt: Option<&Excerpt>, shift: TimeShift) -> SlotDigest {
+        let Some(excerpt) = excerpt else { return digest::of_slot(data, shift) };
         let mut sum = Digest::default();
         match &excerpt.key {
             Some(key) => {
                 sum = self
-                    .stored(slots, excerpt.db, key)
+                    .stored(data, excerpt.db, key)
                     .map_or(sum, |entry| digest::of_part(entry, excerpt, shift))
             }
             None => {
                 for key in &excerpt.names {
                     sum.append(
-                        self.stored(slots, excerpt.db, key)
+                        self.stored(data, excerpt.db, key)
                             .map(|entry| digest::of_value(entry, shift))
                             .unwrap_or_default(),
                     );
                 }
             }
         }
-        SlotDigest { keys: slots.iter().map(|(_, slot)| slot.len()).sum(), digest: sum }
+        SlotDigest { keys: data.total_len(), digest: sum }
     }
 
-    fn stored<'s>(&self, slots: &'s mut Slots<'_>, db: usize, key: &[u8]) -> Option<&'s Entry> {
-        let (place, slot) = slots.iter_mut().find(|(place, _)| place.db == db)?;
-        slot.whole(self.shared().hashed(key), *place)
+    fn stored<'s>(&self, data: &'s mut SlotData, db: usize, key: &[u8]) -> Option<&'s Entry> {
+        // An excerpt from another node may name any database.
+        data.keys_of(db)?.get(self.shared().hashed(key))?;
+        let place = Place { db, slot: Slot::of_key(key) };
+        data.select(self.shared(), place).whole(self.shared().hashed(key), place)
     }
 
     /// The next excerpt of a task, and how long its longest element is. What is left of it, and the large values that were found, go to the audit.
-    fn choose(&self, audit: &mut Audit, mut task: Task, slots: &mut Slots<'_>) -> (Excerpt, usize) {
+    fn choose(&self, audit: &mut Audit, mut task: Task, data: &mut SlotData) -> (Excerpt, usize) {
         let (db, mut large) = (task.db, Vec::new());
         let mut choice = Choice {
             excerpt: Excerpt { db, key: task.key.clone(), ..Excerpt::default() },
@@ -206,9 +201,9 @@ impl Engine {
         };
         let goes_on = match &task.key {
             Some(key) => {
-                self.stored(slots, db, key).is_some_and(|entry| choice.elements(&mut task, entry.value()))
+                self.stored(data, db, key).is_some_and(|entry| choice.elements(&mut task, entry.value()))
             }
-            None => slots.iter().find(|(place, _)| place.db == db).is_some_and(|(_, slot)| {
+            None => data.keys_of(db).is_some_and(|slot| {
                 choice.scan(&mut task, |choice, cursor| {
                     // After deletions, most buckets may be empty.
                     choice.spend(LOOKUP);

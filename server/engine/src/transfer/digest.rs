@@ -17,11 +17,10 @@ use nuthatch_proto::splitmix::finalize;
 
 use crate::base::time_shift::TimeShift;
 use crate::engine::Engine;
-use crate::engine::locked::Guard;
 use crate::format::record;
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, ValueRef};
-use crate::store::slot::Place;
+use crate::store::slot::{Place, SlotData};
 use crate::transfer::audit::Excerpt;
 use crate::value::module::{Field, Module};
 use crate::value::stream::{Position, StreamChange};
@@ -167,8 +166,9 @@ impl Engine {
     /// The exact digest of a slot, its gate open or shut, with what `at` says at that moment: called under the slot's lock, it
     /// must not call the engine.
     pub fn digest_slot<T>(&self, slot: Slot, at: impl Fn() -> T) -> (SlotDigest, T) {
-        let (slots, at) = self.force_lock_everywhere(slot, at);
-        (of_slot(&slots, TimeShift::ZERO), at)
+        let data = self.cell(slot).force_lock();
+        let at = at();
+        (of_slot(&data, TimeShift::ZERO), at)
     }
 
     /// The digest of what a key holds, whatever the key is called; nought if there is no such key.
@@ -181,11 +181,11 @@ impl Engine {
 }
 
 /// The exact digest of a slot in all its databases.
-pub(crate) fn of_slot(slots: &[(Place, Guard<'_>)], shift: TimeShift) -> SlotDigest {
+pub(crate) fn of_slot(data: &SlotData, shift: TimeShift) -> SlotDigest {
     let mut all = SlotDigest::default();
-    for (place, slot) in slots {
+    for (db, slot) in data.all_keys() {
         all.keys += slot.len();
-        let keys = slot.iter().filter_map(|entry| key(place.db, entry, Seen::Stored(shift)));
+        let keys = slot.iter().filter_map(|entry| key(db, entry, Seen::Stored(shift)));
         keys.for_each(|key| all.digest.add(key));
     }
     all

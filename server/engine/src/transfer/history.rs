@@ -33,7 +33,7 @@ impl Engine {
     ) -> Result<(), E> {
         let mut piece = Vec::new();
         for db in self.used_databases() {
-            for (_, slot) in self.existing_in(db, 0) {
+            for slot in self.existing_in(db) {
                 for entry in slot.force_lock().iter() {
                     file::history_entry(
                         &mut piece,

@@ -129,7 +129,7 @@ impl Engine {
         }
         let (db, slot) = (key.db, Slot::of_key(key.key));
         let guard = self.slot(Place { db, slot }).force_lock();
-        if guard.gate == Gate::Shut {
+        if guard.gate() == Gate::Shut {
             loaded.other_slots.insert(slot);
             return Ok(());
         }

@@ -10,7 +10,6 @@
 use nuthatch_proto::slot::Slot;
 
 use crate::base::work;
-use crate::engine::locked::Guard;
 use crate::engine::{Engine, Removed, flush_locked};
 use crate::store::context::Context;
 use crate::store::slot::{Gate, Place};
@@ -20,12 +19,16 @@ impl Engine {
     /// a turn, as any command; the locks are held for no longer than by one, however many keys there are, which are
     /// freed by [`Self::reclaim`].
     pub fn purge_slot(&self, cx: &mut Context<'_>, slot: Slot) -> usize {
-        let (slots, ()) = self.force_lock_everywhere(slot, || ());
+        let mut data = self.cell(slot).force_lock();
+        if data.gate() == Gate::Open {
+            return 0;
+        }
         let _step = work::Step::begin("purging a slot");
         let mut removed = Vec::new();
-        for (place, guard) in slots.into_iter().filter(|(_, guard)| guard.gate == Gate::Shut) {
-            removed.extend(flush_locked(cx, self, place, guard));
+        for place in data.databases().into_iter().map(|db| Place { db, slot }) {
+            removed.extend(flush_locked(cx, self, place, data.select(self.shared(), place)));
         }
+        drop(data);
         let keys = removed.iter().map(Removed::keys).sum();
         self.shared().reclaim.tables(removed.into_iter().map(|removed| removed.table).collect());
         keys
@@ -34,21 +37,23 @@ impl Engine {
     /// Empties a slot in all databases at one moment, its gate open or shut, and emits no effect. Those who watch its keys hear that
     /// they changed; they are freed later.
     pub fn clear_slot(&self, cx: &mut Context<'_>, slot: Slot) {
-        let (slots, ()) = self.force_lock_everywhere(slot, || ());
+        let mut data = self.cell(slot).force_lock();
         let _step = work::Step::begin("clearing a slot");
-        let clear = |(place, mut guard): (Place, Guard<'_>)| {
-            guard.touch_live(self.shared(), cx.now);
-            self.preserve_table(place, guard.clear(self.shared(), place))
-        };
-        self.shared().reclaim.tables(slots.into_iter().map(clear).collect());
+        let mut tables = Vec::new();
+        for place in data.databases().into_iter().map(|db| Place { db, slot }) {
+            data.select(self.shared(), place).touch_live(self.shared(), cx.now);
+            tables.push(self.preserve_table(place, data.clear(self.shared(), place)));
+        }
+        drop(data);
+        self.shared().reclaim.tables(tables);
         self.tell_observer(|observer| observer.slot_changed(slot));
         self.serve_anew(cx, slot);
     }
 
     /// How many keys a slot has in all databases, its gate open or shut, with what `at` says at that moment.
     pub fn count_slot<T>(&self, slot: Slot, at: impl Fn() -> T) -> (usize, T) {
-        let (slots, at) = self.force_lock_everywhere(slot, at);
-        (slots.iter().map(|(_, slot)| slot.len()).sum(), at)
+        let data = self.cell(slot).force_lock();
+        (data.total_len(), at())
     }
 }
 
@@ -163,7 +168,7 @@ mod tests {
         let (bench, slot) = staged();
         let (engine, (tell, told)) = (&bench.engine, std::sync::mpsc::channel());
         std::thread::scope(|threads| {
-            let _staging = engine.force_lock_everywhere(slot, || ());
+            let _staging = engine.cell(slot).force_lock();
             threads.spawn(move || tell.send(engine.slots(0).count()));
             assert_eq!(told.recv_timeout(std::time::Duration::from_secs(60)), Ok(1));
         });

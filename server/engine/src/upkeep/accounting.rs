@@ -9,6 +9,7 @@ use nuthatch_proto::slot::Slot;
 use crate::command::key::{copy_database, move_database};
 use crate::engine::Engine;
 use crate::store::account::{Account, Event, cost};
+use crate::store::slot::Place;
 
 /// The counters of one database.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -28,24 +29,24 @@ impl Engine {
     pub fn set_accounting(&self, is_on: bool) {
         let mut uncounted = self.uncounted.lock();
         if self.shared().counts_databases.swap(is_on, Relaxed) != is_on {
-            self.databases.defaults.set_counts_memory(is_on);
-            *uncounted = Some((0, 0));
+            *uncounted = Some(0);
         }
     }
 
     /// Applies [`Self::set_accounting`] to about `budget` more keys; whether any are left.
     pub fn count_memory(&self, mut budget: usize) -> bool {
         let mut uncounted = self.uncounted.lock();
-        let Some((first_db, first_slot)) = uncounted.take() else { return false };
+        let Some(first) = uncounted.take() else { return false };
         let is_on = self.shared().counts_databases.load(Relaxed);
-        for (db, _) in self.databases.used_from(first_db) {
-            for (place, slot) in self.existing_in(db, if db == first_db { first_slot } else { 0 }) {
-                if budget == 0 {
-                    *uncounted = Some((db, place.slot.index()));
-                    return true;
-                }
-                let mut data = slot.force_lock();
-                data.set_counted(self.shared(), place, is_on);
+        for slot in Slot::all().skip(first) {
+            if budget == 0 {
+                *uncounted = Some(slot.index());
+                return true;
+            }
+            let mut data = self.cell(slot).force_lock();
+            for db in data.databases() {
+                let place = Place { db, slot };
+                data.select(self.shared(), place).set_counted(self.shared(), place, is_on);
                 budget = budget.saturating_sub(data.len());
             }
         }
@@ -85,8 +86,7 @@ impl Engine {
 
     /// What [`DatabaseUsage::bytes`] should be, from a pass over all keys.
     pub fn recount_memory(&self, db: usize) -> u64 {
-        let keys =
-            self.existing_in(db, 0).map(|(_, slot)| slot.force_lock().iter().map(cost).sum::<i64>() as u64);
+        let keys = self.existing_in(db).map(|slot| slot.force_lock().iter().map(cost).sum::<i64>() as u64);
         keys.sum::<u64>() + self.index_memory(db)
     }
 
@@ -99,8 +99,8 @@ impl Engine {
 
     /// The memory of one slot's keys in all databases, from a pass over them.
     pub fn slot_memory(&self, slot: Slot) -> u64 {
-        let (slots, ()) = self.force_lock_everywhere(slot, || ());
-        slots.iter().flat_map(|(_, keys)| keys.iter()).map(cost).sum::<i64>() as u64
+        let data = self.cell(slot).force_lock();
+        data.all_keys().flat_map(|(_, keys)| keys.iter()).map(cost).sum::<i64>() as u64
     }
 
     /// The database that MOVE or COPY names as its destination.

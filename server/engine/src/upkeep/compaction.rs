@@ -34,20 +34,20 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(4);
 /// One command may hold thousands of locks. The timeout falls with each, and is zero after so many.
 const HELD_MAX: usize = 32;
 
-/// The addresses of the slots whose locks have timed out. None is waited for again until it was seen unlocked.
+/// The slots whose locks have timed out. None is waited for again until it was seen unlocked.
 #[derive(Debug, Default)]
-struct Held(Vec<usize>);
+struct Held(Vec<Slot>);
 
 impl Held {
     fn lock<'a>(&mut self, slot: SlotRef<'a>) -> Option<Guard<'a>> {
-        let address = slot.address().addr();
-        let may_wait = self.0.len() < HELD_MAX && !self.0.contains(&address);
+        let number = slot.place.slot;
+        let may_wait = self.0.len() < HELD_MAX && !self.0.contains(&number);
         let timeout = if may_wait { LOCK_TIMEOUT / (1 + self.0.len() as u32) } else { Duration::ZERO };
         let slot = slot.lock(timeout, Respect::Nobody);
         if slot.is_some() {
-            self.0.retain(|&held| held != address);
+            self.0.retain(|&held| held != number);
         } else if may_wait {
-            self.0.push(address);
+            self.0.push(number);
         }
         slot
     }

@@ -1,7 +1,7 @@
 //! The background work of value compression, and whether eviction should wait for it.
 //!
-//! For each database, one thread [trains](training) dictionaries, grants memory to hot values and [sweeps](sweep) the keys. Only
-//! encodings change, so the work has no effects and needs no execution guard.
+//! For each group of databases, one thread grants memory to hot values and [sweeps](sweep) the keys, and another [trains](training)
+//! dictionaries. Only encodings change, so the work has no effects and needs no execution guard.
 //!
 //! A replica or a restarted node trains another dictionary than its primary did, and may need slightly more memory. If loaded data
 //! exceeds the limit, the sweep *recompresses* values at a slower level until it fits. A cache that clients fill evicts
@@ -10,18 +10,25 @@
 mod sweep;
 mod training;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use nuthatch_proto::command_table::DataCommand;
 use nuthatch_proto::ids::Timestamp;
+use nuthatch_proto::resp::Args;
+use nuthatch_proto::slot::Slot;
 
 use self::sweep::{Goal, Sweep};
+use self::training::Outcome;
+pub use self::training::Training;
 use crate::base::charge::CodecCharge;
-use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::store::codec::{self, DENSE, Encoder};
-use crate::store::compression::{Database, Phase, Signals, UNKNOWN};
+use crate::store::compression::{Group, GroupId, Phase, Signals, UNKNOWN};
+use crate::store::mark::Respect;
 
 /// Fewer new bytes are not worth training for.
 const TRAINING_MIN: u64 = 1 << 20;
@@ -31,6 +38,8 @@ const STALE_PAUSE: u64 = 1_000;
 const SWEEP_PAUSE: u64 = 5_000;
 /// So many swept keys lengthen the pause by a millisecond, which keeps sweeps near 1% of a core.
 const KEYS_PER_PAUSE: u64 = 50;
+/// So many compressed bytes lengthen the pause by a millisecond, or one tenant's flushes would keep all values being converted.
+const BYTES_PER_STALE_PAUSE: u64 = 10_000;
 /// A wait for compression ends after so many steps in a row that saved nothing.
 const FUTILE_STEPS: u32 = 256;
 
@@ -104,6 +113,12 @@ impl Pressure {
     }
 }
 
+/// Whether an HGETEX has an option that leaves its fields with one.
+fn sets_expiry_time(args: Args<'_>) -> bool {
+    let is_option = |name: &str| args.at(2).eq_ignore_ascii_case(name.as_bytes());
+    ["EX", "PX", "EXAT", "PXAT"].into_iter().any(is_option) && args.at(3) != b"0"
+}
+
 impl Engine {
     /// Turning compression off leaves compressed values as they are.
     pub fn set_compression(&self, is_on: bool) {
@@ -114,8 +129,11 @@ impl Engine {
         }
         // Other threads must not see it on with the signals of an earlier time, which could let them evict.
         compression.is_on.store(false, Relaxed);
-        for db in self.used_databases() {
-            compression.database(db).reset();
+        // While it is off, a value that is edited without memory for its plain form is compressed as before.
+        if is_on {
+            for db in self.used_databases() {
+                compression.group(compression.id_of(db)).reset();
+            }
         }
         compression.is_on.store(is_on, Release);
     }
@@ -124,6 +142,13 @@ impl Engine {
     #[inline]
     pub fn compresses(&self) -> bool {
         self.shared().compression.is_on()
+    }
+
+    /// Frees what the calling thread has kept for compression, if that is off.
+    pub fn release_codec(&self) {
+        if !self.compresses() {
+            codec::release_scratch();
+        }
     }
 
     /// Whether the [`Compressor`] may still free memory, in one database or in any, or has yet to see the shortage. Once a write
@@ -149,27 +174,77 @@ impl Engine {
 
     /// What compression has done.
     pub fn compression_stats(&self) -> CompressionStats {
-        let mut stats = CompressionStats::default();
-        for (_, database) in self.shared().compression.databases() {
-            stats.values += database.totals.values.load(Relaxed);
-            stats.plain_bytes += database.totals.plain_bytes.load(Relaxed);
-            stats.stored_bytes += database.totals.stored_bytes.load(Relaxed);
-            stats.dictionaries += database.totals.dictionaries.load(Relaxed);
+        let totals = &self.shared().compression.totals;
+        CompressionStats {
+            values: totals.values.load(Relaxed),
+            plain_bytes: totals.plain_bytes.load(Relaxed),
+            stored_bytes: totals.stored_bytes.load(Relaxed),
+            dictionaries: totals.dictionaries.load(Relaxed),
         }
-        stats
     }
 
-    /// About how many more bytes compression would save. Takes tens of milliseconds for each database.
+    /// About how many more bytes compression would save. Takes tens of milliseconds for each dictionary.
     pub fn estimate_compression(&self) -> u64 {
-        self.used_databases().map(|db| training::estimate(self, db)).sum()
+        let groups = BTreeSet::from_iter(self.used_databases().map(|db| self.shared().compression.id_of(db)));
+        groups.into_iter().map(|id| training::estimate(self, id)).sum()
+    }
+
+    /// Gives a database a dictionary and a sweep of its own, for a limit that others do not have.
+    pub fn compress_apart(&self, db: usize, is_apart: bool) {
+        self.shared().compression.set_apart(db, is_apart);
+    }
+
+    /// Whether a command would leave a compressed hash plain, as a field's expiry time does. A busy slot may have one.
+    #[inline]
+    pub fn would_decompress(&self, db: usize, command: DataCommand, args: Args<'_>) -> bool {
+        // The other commands that set one count as growth anyway.
+        command == DataCommand::HGetEx && sets_expiry_time(args) && self.is_compressed(db, args.at(1))
+    }
+
+    #[cold]
+    fn is_compressed(&self, db: usize, key: &[u8]) -> bool {
+        if self.compression_stats().values == 0 {
+            return false;
+        }
+        let Some(data) = self.cell(Slot::of_key(key)).lock(Duration::ZERO, Respect::Nobody) else {
+            return true;
+        };
+        let entry = data.keys_of(db).and_then(|keys| keys.get(self.shared().hashed(key)));
+        entry.is_some_and(|entry| entry.encoding().is_some())
+    }
+
+    /// After a flush of some databases, drops the dictionaries that no other database's keys need.
+    pub(crate) fn drop_dictionaries(&self, flushed: Range<usize>) {
+        let compression = &self.shared().compression;
+        if !compression.is_on() {
+            return;
+        }
+        let shares = |db| compression.id_of(db).is_none();
+        for (id, group) in compression.groups() {
+            let is_flushed = match id {
+                Some(db) => flushed.contains(&db),
+                None => self
+                    .used_databases()
+                    .all(|db| flushed.contains(&db) || !shares(db) || self.occupied(db, 0).next().is_none()),
+            };
+            if is_flushed {
+                group.reset();
+            }
+        }
     }
 }
 
 /// The state of the background work.
 #[derive(Default)]
 pub struct Compressor {
-    schedules: BTreeMap<usize, Schedule>,
+    schedules: BTreeMap<GroupId, Schedule>,
     cache_expiry: u64,
+}
+
+/// A training that another thread is running. One runs at a time, since each needs megabytes.
+struct Pending {
+    written: u64,
+    outcome: Arc<OnceLock<Outcome>>,
 }
 
 #[derive(Default)]
@@ -180,6 +255,7 @@ struct Schedule {
     size: u64,
     /// The last training found much more data than the one before.
     is_growing: bool,
+    training: Option<Pending>,
     sweep: Option<(Sweep, Urgency)>,
     next_sweep: u64,
     /// The pass at the slower level, until it has been made since the last training. It goes on whenever memory is short again.
@@ -197,56 +273,103 @@ enum Urgency {
 }
 
 impl Compressor {
-    /// Does one step for each database, of about a millisecond unless it trains. Returns whether there was work. `now` is monotonic.
-    pub fn step(&mut self, engine: &Engine, now: Timestamp, pressure: impl Fn(usize) -> Pressure) -> bool {
+    /// Does one step of about a millisecond for each group of databases. `pressure` is asked for a database that is
+    /// [apart](Engine::compress_apart), and with `None` for the others. `spawn` must run the training or drop it.
+    /// Returns whether there was work. `now` is monotonic.
+    pub fn step(
+        &mut self,
+        engine: &Engine,
+        now: Timestamp,
+        mut pressure: impl FnMut(Option<usize>) -> Pressure,
+        mut spawn: impl FnMut(Training),
+    ) -> bool {
         if now.0 >= self.cache_expiry {
             codec::clear_cache();
+            engine.release_codec();
             self.cache_expiry = now.0 + SWEEP_PAUSE;
         }
-        let databases = || engine.shared().compression.databases();
-        let count =
-            databases().filter(|(_, database)| database.totals.values.load(Relaxed) > 0).count().max(1)
-                as u64;
+        let compression = &engine.shared().compression;
+        let has_keys = |id: GroupId| match id {
+            Some(db) => engine.occupied(db, 0).next().is_some(),
+            None => engine
+                .used_databases()
+                .any(|db| compression.id_of(db).is_none() && engine.occupied(db, 0).next().is_some()),
+        };
+        let count = compression.groups().filter(|&(id, _)| has_keys(id)).count().max(1) as u64;
+        self.schedules
+            .retain(|&id, _| engine.compresses() && id.is_none_or(|db| compression.id_of(db) == id));
+        let mut is_training = self.is_training();
         let mut has_worked = false;
-        for (db, database) in databases() {
-            let pressure = pressure(db);
-            let hot_max = grant(engine, &database.signals, pressure, count);
-            if engine.compresses() {
-                has_worked |=
-                    self.schedules.entry(db).or_default().step(engine, db, now.0, pressure, hot_max);
-            } else {
-                self.schedules.remove(&db);
+        for (id, group) in compression.groups() {
+            let pressure = pressure(id);
+            let hot_max = grant(engine, &group.signals, pressure, count);
+            if !engine.compresses() {
+                drop_unused_dictionary(group);
+                continue;
             }
+            let schedule = self.schedules.entry(id).or_default();
+            match schedule.step(engine, id, now.0, pressure, hot_max) {
+                Step::Idle => continue,
+                Step::Train if !is_training => {
+                    is_training = true;
+                    spawn(schedule.begin_training(group, id, now.0));
+                }
+                Step::Train | Step::Worked => {}
+            }
+            has_worked = true;
         }
         has_worked
     }
+
+    /// Whether a training has yet to end.
+    pub fn is_training(&self) -> bool {
+        let mut pending = self.schedules.values().filter_map(|schedule| schedule.training.as_ref());
+        pending.any(|pending| Arc::strong_count(&pending.outcome) > 1)
+    }
 }
 
-/// Grants one of `databases` its memory for plain values. Returns how many bytes of hot values a sweep leaves plain.
-fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, databases: u64) -> u64 {
+/// What a group's step has done, or needs.
+enum Step {
+    Idle,
+    Worked,
+    Train,
+}
+
+/// Grants one of so many `groups` its memory for plain values. Returns how many bytes of hot values a sweep leaves plain.
+fn grant(engine: &Engine, signals: &Signals, pressure: Pressure, groups: u64) -> u64 {
     let Pressure { used, limit, evicts, is_short } = pressure;
     // Reads must not cause the first eviction, nor have writes refused.
     let displaces = evicts && signals.phase() == Phase::Finished && signals.has_evicted.load(Relaxed);
     // A cache that is only read keeps its keys.
     let excess = if signals.has_stored.swap(false, Relaxed) { limit / HOT_STEP } else { 0 };
     let (share, step) = match displaces {
-        true => (limit / HOT_SHARE / databases, limit.saturating_add(excess).saturating_sub(used)),
+        true => (limit / HOT_SHARE / groups, limit.saturating_add(excess).saturating_sub(used)),
         false if is_short => (0, 0),
-        false => (limit.saturating_sub(used) / databases, limit.saturating_sub(used) / 2),
+        false => (limit.saturating_sub(used) / groups, limit.saturating_sub(used) / 2),
     };
     // A replica must apply edits as fast as its primary, which has evicted for them.
     let part = if displaces || engine.shared().is_passive() { EDITED_SHARE } else { UNCOMPRESSED_SHARE };
-    signals.allowance.store(limit / part / databases, Relaxed);
-    let within_share = share.saturating_sub(signals.uncompressed.load(Relaxed)).min(step / databases);
+    signals.allowance.store(limit / part / groups, Relaxed);
+    let within_share = share.saturating_sub(signals.uncompressed.load(Relaxed)).min(step / groups);
     // An edit that lengthens a value doubles its buffer.
-    signals.credit.store(within_share.max(pressure.free() / databases) / 2, Relaxed);
+    signals.credit.store(within_share.max(pressure.free() / groups) / 2, Relaxed);
     if is_short || used > limit - limit / NEARLY_FULL { share } else { u64::MAX }
 }
 
 impl Schedule {
-    fn step(&mut self, engine: &Engine, db: usize, now: u64, pressure: Pressure, hot_max: u64) -> bool {
-        let database = engine.shared().compression.database(db);
-        let signals = &database.signals;
+    fn step(&mut self, engine: &Engine, id: GroupId, now: u64, pressure: Pressure, hot_max: u64) -> Step {
+        let group = engine.shared().compression.group(id);
+        let signals = &group.signals;
+        if let Some(pending) = &mut self.training {
+            let Some(outcome) = Arc::get_mut(&mut pending.outcome).map(OnceLock::take) else {
+                return Step::Worked;
+            };
+            let written = pending.written;
+            self.training = None;
+            if let Some(outcome) = outcome {
+                self.end_training(group, id, written, outcome);
+            }
+        }
         let epoch = signals.epoch.load(Relaxed);
         if epoch != self.epoch {
             *self = Self { epoch, ..Self::default() };
@@ -259,21 +382,23 @@ impl Schedule {
         }
         let is_awaited = pressure.is_short && next != Phase::Finished;
         if self.sweep.is_some() {
-            self.continue_sweep(engine, db, now, hot_max);
-        } else if self.may_train(signals, now, is_awaited) {
-            self.train(engine, db, now);
+            self.continue_sweep(engine, signals, now, hot_max);
+        } else if self.may_train(engine, signals, now, is_awaited) {
+            return Step::Train;
         } else if signals.has_excess(hot_max) {
-            self.sweep = Some((Sweep::new(Goal::Free, db, signals), Urgency::Awaited));
+            self.sweep = Some((Sweep::new(Goal::Free, id, signals), Urgency::Awaited));
         } else if now >= self.next_sweep && signals.uncompressed.load(Relaxed) > 0 {
-            self.sweep = Some((Sweep::new(Goal::Cool, db, signals), Urgency::Routine));
+            self.sweep = Some((Sweep::new(Goal::Cool, id, signals), Urgency::Routine));
         } else if is_awaited && self.recompression.is_some() {
             self.recompressed_at = now;
-            self.recompress(engine, database);
+            self.recompress(engine, group);
         } else {
-            self.drop_unused_dictionary(database);
-            return next != phase;
+            if drop_unused_dictionary(group) {
+                self.size = 0;
+            }
+            return if next == phase { Step::Idle } else { Step::Worked };
         }
-        true
+        Step::Worked
     }
 
     /// A replica never evicts, so it returns to any work that is left.
@@ -295,7 +420,7 @@ impl Schedule {
         }
     }
 
-    fn continue_sweep(&mut self, engine: &Engine, db: usize, now: u64, hot_max: u64) {
+    fn continue_sweep(&mut self, engine: &Engine, signals: &Signals, now: u64, hot_max: u64) {
         let Some((sweep, _)) = &mut self.sweep else { return };
         let saved = engine.compression_stats().saved_bytes();
         let has_more = sweep.step(engine, hot_max, None);
@@ -303,7 +428,7 @@ impl Schedule {
         self.futile_steps = if has_saved || !has_more { 0 } else { self.futile_steps.saturating_add(1) };
         if !has_more {
             self.next_sweep = now + SWEEP_PAUSE + sweep.keys / KEYS_PER_PAUSE;
-            sweep.finish(&engine.shared().compression.database(db).signals);
+            sweep.finish(signals);
             self.sweep = None;
         }
     }
@@ -312,48 +437,59 @@ impl Schedule {
         signals.written.load(Relaxed) >= TRAINING_MIN.max(self.size / 8)
     }
 
-    fn may_train(&self, signals: &Signals, now: u64, is_awaited: bool) -> bool {
+    fn may_train(&self, engine: &Engine, signals: &Signals, now: u64, is_awaited: bool) -> bool {
         let written = signals.written.load(Relaxed);
         let has_doubled = written >= self.size && (self.is_growing || self.size == 0);
         let is_allowed =
             is_awaited || has_doubled || written >= UNKNOWN || now >= self.trained_at + TRAINING_PAUSE;
+        let stale_pause = STALE_PAUSE + engine.compression_stats().plain_bytes / BYTES_PER_STALE_PAUSE;
         is_allowed && self.is_training_due(signals)
-            || signals.is_stale.load(Relaxed) && now >= self.trained_at + STALE_PAUSE
+            || signals.is_stale.load(Relaxed) && now >= self.trained_at + stale_pause
     }
 
-    fn train(&mut self, engine: &Engine, db: usize, now: u64) {
-        let database = engine.shared().compression.database(db);
-        let signals = &database.signals;
+    fn begin_training(&mut self, group: &Group, id: GroupId, now: u64) -> Training {
+        let outcome = Arc::default();
+        let pending = Pending { written: group.signals.written.load(Relaxed), outcome: Arc::clone(&outcome) };
+        *self = Self {
+            epoch: self.epoch,
+            trained_at: now,
+            size: self.size,
+            next_sweep: self.next_sweep,
+            training: Some(pending),
+            ..Self::default()
+        };
+        Training { id, is_stale: group.signals.is_stale.swap(false, Relaxed), seed: now, outcome }
+    }
+
+    fn end_training(&mut self, group: &Group, id: GroupId, written: u64, outcome: Outcome) {
+        let signals = &group.signals;
         let size = self.size;
-        *self = Self { epoch: self.epoch, trained_at: now, next_sweep: self.next_sweep, ..Self::default() };
-        let written = signals.written.load(Relaxed);
-        let is_stale = signals.is_stale.swap(false, Relaxed);
-        let outcome = training::train(engine, db, is_stale, &mut Rng::new(now));
-        let mut encoder = database.encoder.write();
+        let mut encoder = group.encoder.write();
         if signals.epoch.load(Relaxed) != self.epoch {
             return;
         }
+        group.has_trained.store(outcome.size >= TRAINING_MIN / 2, Relaxed);
         if outcome.encoder.is_some() || written >= UNKNOWN {
             if let Some(new) = outcome.encoder {
                 *encoder = new;
             }
-            database.end_backoff();
+            group.end_backoff();
             let urgency = if outcome.is_much_better || written >= UNKNOWN {
                 Urgency::Awaited
             } else {
                 Urgency::Routine
             };
-            self.sweep = Some((Sweep::new(Goal::Convert, db, signals), urgency));
+            self.sweep = Some((Sweep::new(Goal::Convert, id, signals), urgency));
         }
         self.size = outcome.size;
         self.is_growing = outcome.size > size / 4 * 5;
-        self.recompression = outcome.shrinks.then(|| Sweep::new(Goal::Free, db, signals));
+        self.recompression = outcome.shrinks.then(|| Sweep::new(Goal::Free, id, signals));
         signals.written.fetch_sub(written, Relaxed);
     }
 
-    fn recompress(&mut self, engine: &Engine, database: &Database) {
+    fn recompress(&mut self, engine: &Engine, group: &Group) {
         if self.dense.is_none() {
-            let dense = Encoder::new(&database.encoder.read().dictionary, DENSE);
+            let dense = Encoder::new(&group.encoder.read().dictionary, DENSE);
             let charge = CodecCharge::new(dense.as_ref().map_or(0, Encoder::table_bytes));
             self.dense = dense.zip(Some(charge));
         }
@@ -363,17 +499,17 @@ impl Schedule {
             self.recompression = None;
         }
     }
+}
 
-    /// The flush of an empty database sends no record, so a replica could not drop its dictionary then.
-    fn drop_unused_dictionary(&mut self, database: &Database) {
-        let is_unused = |encoder: &Encoder| {
-            encoder.dictionary.is_trained() && Arc::strong_count(&encoder.dictionary) == 1
-        };
-        if is_unused(&database.encoder.read()) {
-            *database.encoder.write() = Arc::clone(&database.untrained);
-            self.size = 0;
-        }
+/// The flush of an empty database sends no record, so a replica could not drop its dictionary then. Returns whether it did.
+fn drop_unused_dictionary(group: &Group) -> bool {
+    let is_unused =
+        |encoder: &Encoder| encoder.dictionary.is_trained() && Arc::strong_count(&encoder.dictionary) == 1;
+    let is_unused = is_unused(&group.encoder.read());
+    if is_unused {
+        *group.encoder.write() = Arc::clone(&group.untrained);
     }
+    is_unused
 }
 
 #[cfg(test)]

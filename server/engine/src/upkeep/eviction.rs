@@ -102,7 +102,9 @@ impl Engine {
         if slots.is_shut(place) {
             return;
         }
-        slots.slot(place).into_iter().for_each(|slot| self.preserve_evicted(place, slot, key));
+        if let Some(slot) = slots.slot(place) {
+            self.preserve_evicted(place, slot, key);
+        }
         cx.touched.set_noting(slots.is_attended());
         if slots.evict(cx, key) {
             cx.stats.evicted_keys += 1;

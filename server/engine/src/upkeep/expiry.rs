@@ -2,11 +2,11 @@
 //!
 //! Every key is also checked when it is used, so nobody ever sees an expired one; what happens here frees the memory
 //! and tells the replicas. There is no sampling: whoever sets a deadline pushes a hint onto a time wheel ([`crate::store::wheels`]),
-//! and [`crate::Engine::expire_due`], called every few tens of milliseconds, looks where due hints point. Each database
+//! and [`crate::Engine::expire_due`], called every few tens of milliseconds, looks where due hints point. The node
 //! has a wheel per 256 slots, behind a lock of its own that is held for a push or a handful of polls.
 //!
 //! Hints are never taken back, so keys that are deleted or given new deadlines leave stale ones. They are harmless, and
-//! their number is bounded: once a second a wheel is compared with its slots, and if most of its hints are stale it is
+//! their number is bounded: as it grows and once a second, a wheel is compared with its slots, and if most of its hints are stale it is
 //! rebuilt from the keys that are there, in slices.
 //!
 //! A hash of which fields have deadlines says itself when somebody is to come ([`Hash::call`]), and whoever has come asks
@@ -22,8 +22,7 @@ use crate::engine::Engine;
 use crate::store::context::Context;
 use crate::store::mark::{Cause, Conflict, OnBusy};
 use crate::store::slot::{Gate, Place};
-use crate::store::wheels::Budget;
-use crate::store::wheels::wheel::{Hint, PLACE_BITS};
+use crate::store::wheels::{Budget, Due};
 
 /// How soon a hint for a slot that is not served now comes again, in milliseconds.
 const RETRY_AFTER: u64 = 1000;
@@ -74,17 +73,9 @@ impl Engine {
             return Expired::default();
         }
         let _step = work::Step::with_budget("expiry", hints.saturating_mul(KEYS_PER_HINT));
-        let _no_swap = self.swapping.read();
         let hints = if self.running_snapshot().is_some() { hints.min(SNAPSHOT_HINTS) } else { hints };
         let mut budget = Budget { hints, moves: MOVES_PER_STEP };
-        // A long cascade in one database must not delay the others.
-        let first = cx.rng.below(self.databases.len());
-        let earlier = self.databases.used_from(0).take_while(|&(db, _)| db < first);
-        for (db, database) in self.databases.used_from(first).chain(earlier) {
-            database
-                .wheels
-                .follow_due(cx, &mut budget, |cx, slot, hint| self.follow_hint(cx, Place { db, slot }, hint));
-        }
+        self.wheels.follow_due(cx, &mut budget, |cx, due| self.follow_hint(cx, due));
         Expired {
             hints: hints - budget.hints,
             is_behind: budget.is_spent(),
@@ -94,8 +85,7 @@ impl Engine {
 
     /// Whether [`Self::expire_due`] may find work by that time, if nothing is written meanwhile.
     pub fn may_expire_by(&self, time: Timestamp) -> bool {
-        !self.shared().is_passive()
-            && self.databases.used_from(0).any(|(_, database)| database.wheels.may_be_due_by(time))
+        !self.shared().is_passive() && self.wheels.may_be_due_by(time)
     }
 
     /// Forgets what it knows of deadlines that are none any more, where most are: in place of [`Self::expire_due`], for a
@@ -108,29 +98,30 @@ impl Engine {
     pub fn rebuild_step(&self, now: Timestamp) -> bool {
         self.retry_cleanups();
         let _step = work::Step::begin("a wheel's rebuild");
-        let _no_swap = self.swapping.read();
-        self.databases.used_from(0).any(|(db, database)| {
-            let existing = |slot| Some((slot, self.existing_slot(Place { db, slot })?));
-            database.wheels.rebuild(now, self.shared(), &|first| self.occupied(db, first).find_map(existing))
-        })
+        self.wheels.rebuild(now, self.shared(), &self.cells)
     }
 
     /// Removes what has expired where a hint points, or returns after how many milliseconds to try again.
-    fn follow_hint(&self, cx: &mut Context<'_>, place: Place, hint: Hint) -> Option<u64> {
-        let Some(mut data) = self.slot(place).lock(OnBusy::Defer, self.all_but(cx.holder)) else {
-            cx.refuse(Conflict(Cause::Slot(place)));
+    fn follow_hint(&self, cx: &mut Context<'_>, Due { slot, databases, leading, bits }: Due) -> Option<u64> {
+        let Some(mut data) = self.cell(slot).lock(OnBusy::Defer, self.all_but(cx.holder)) else {
+            cx.refuse(Conflict(Cause::Slot(Place { db: 0, slot })));
             return Some(RETRY_RESERVED_AFTER);
         };
-        if data.gate == Gate::Shut {
+        if data.gate() == Gate::Shut {
             return Some(RETRY_AFTER);
         }
-        if self.is_followed() {
-            data.near(hint.place, PLACE_BITS, |entry| {
-                self.preserve_expired(place, &data, cx.now, entry.key())
-            });
-        }
-        for (hash, call) in data.expire_near(cx, self.shared(), place, hint.place, PLACE_BITS) {
-            self.push_hint(cx, place, hash, call);
+        for db in databases {
+            if data.keys_of(db).is_none_or(|keys| keys.timed() == 0) {
+                continue;
+            }
+            let place = Place { db, slot };
+            data.select(self.shared(), place);
+            if self.is_followed() {
+                data.near(leading, bits, |entry| self.preserve_expired(place, &data, cx.now, entry.key()));
+            }
+            for (hash, call) in data.expire_near(cx, self.shared(), place, leading, bits) {
+                self.push_hint(cx, place, hash, call);
+            }
         }
         None
     }
@@ -154,11 +145,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::store::wheels::{COMPARE_EVERY, COMPARE_FROM, Wheels};
+    use crate::store::wheels::{COMPARE_EVERY, COMPARE_FROM};
     use crate::testing::Bench;
 
     fn hints(bench: &Bench) -> usize {
-        bench.engine.wheels(0).map_or(0, Wheels::len)
+        bench.engine.wheels.len()
     }
 
     #[test]
@@ -335,6 +326,42 @@ mod tests {
             assert!(bench.engine.count_keys_in_slot(0, Slot::of_key(b"{g}")) <= allowed);
         }
         assert!(steps > 30, "{steps} steps of rebuilds");
+    }
+
+    #[test]
+    fn databases_share_the_wheels_and_their_bound() {
+        let mut bench = Bench::new();
+        for round in 0..20 {
+            for db in 0..16 {
+                bench.db = db;
+                (0..20).for_each(|n| bench.check(&format!("SET {{g}}{n} 1 EX {}", 100 + db + round), "+OK"));
+            }
+            bench.expire(1);
+            assert!(hints(&bench) < 4 * 16 * 20, "{}", hints(&bench));
+        }
+        bench.check("SWAPDB 0 15", "+OK");
+        bench.now += 119_000;
+        for expired in 1..=16 {
+            bench.now += 16;
+            bench.expire(usize::MAX);
+            assert_eq!(bench.stats.expired_keys, 20 * expired);
+            bench.now += 984;
+        }
+    }
+
+    #[test]
+    fn keys_expire_in_databases_that_a_hint_does_not_tell_apart() {
+        let mut bench = Bench::new();
+        bench.engine = Engine::new(crate::EngineOptions { databases: 5000, in_cluster: false, hash_seed: 1 });
+        for (db, millis) in [(7, 100), (1031, 200), (4103, 300), (4999, 400)] {
+            bench.db = db;
+            bench.check(&format!("SET a 1 PX {millis}"), "+OK");
+        }
+        bench.now += 16;
+        for expired in 1..=4 {
+            bench.now += 100;
+            assert_eq!((bench.expire(100), bench.stats.expired_keys), (1, expired));
+        }
     }
 
     #[test]

@@ -177,7 +177,7 @@ impl Simulation {
             cursor.skip_slot();
             // The keys of a busy slot are added when they are used.
             let data = slot.lock(OnBusy::Defer, Respect::Nobody);
-            let Some(data) = data.filter(|data| data.gate == Gate::Open) else { continue };
+            let Some(data) = data.filter(|data| data.gate() == Gate::Open) else { continue };
             engine.visit_below(db, &data, self.key_bound(), |key, entry| {
                 if self.records.find(key).is_none() {
                     let item = Item::of(entry);

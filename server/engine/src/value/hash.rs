@@ -149,7 +149,7 @@ impl Hash {
         if let Form::Expiring(expiring) = &mut self.0 {
             expiring.fields.prepare(fields, longest, limits);
         } else if fields > limits.hash_entries || longest > limits.hash_value {
-            self.become_table(fields, limits);
+            self.become_table(fields, limits.hash_seed);
         }
     }
 
@@ -177,7 +177,7 @@ impl Hash {
                 }
             }
         }
-        self.become_table(1, limits).set(field, value)
+        self.become_table(1, limits.hash_seed).set(field, value)
     }
 
     /// [`Self::set`] without copying.
@@ -185,7 +185,7 @@ impl Hash {
         if let Some(expiring) = self.expiring_mut() {
             return expiring.fields.adopt(field, limits);
         }
-        self.become_table(1, limits).set_loose(field);
+        self.become_table(1, limits.hash_seed).set_loose(field);
     }
 
     /// Takes a field away; whether it was there.
@@ -355,9 +355,27 @@ impl Hash {
         self.expiring()?.called()
     }
 
-    fn become_table(&mut self, additional: usize, limits: &Limits) -> &mut Table {
+    /// Whether it is compact, although it has many fields and the usual limits would have made it a table.
+    pub(crate) fn is_slow_to_search(&self) -> bool {
+        const FEW_FIELDS: usize = 32;
+        const USUAL_LENGTH: usize = 64;
+        let is_long = |item: Item<'_>| matches!(item, Item::Bytes(bytes) if bytes.len() > USUAL_LENGTH);
+        !self.has_index()
+            && self.len() > FEW_FIELDS
+            && self.iter().any(|(field, value)| is_long(field) || is_long(value))
+    }
+
+    /// Makes it a table.
+    pub(crate) fn index(&mut self, seed: u64) {
+        match &mut self.0 {
+            Form::Expiring(expiring) => expiring.fields.index(seed),
+            Form::Compact(_) | Form::Table(_) => _ = self.become_table(0, seed),
+        }
+    }
+
+    fn become_table(&mut self, additional: usize, seed: u64) -> &mut Table {
         if let Form::Compact(packed) = &self.0 {
-            let mut table = Table::new(limits.hash_seed, packed.len() / 2 + additional);
+            let mut table = Table::new(seed, packed.len() / 2 + additional);
             let (mut field_room, mut value_room) = (IntegerText::new(), IntegerText::new());
             for (field, value) in packed.pairs() {
                 table.set(field.bytes(&mut field_room), value.bytes(&mut value_room));

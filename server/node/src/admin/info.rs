@@ -130,10 +130,7 @@ impl<'a> Source<'a> {
     }
 
     fn databases(&self) -> &[DatabaseStats] {
-        let engine = &self.node.engine;
-        self.databases.get_or_init(|| {
-            engine.listed_databases().map(|db| self.report.database_stats(db, self.node.time())).collect()
-        })
+        self.databases.get_or_init(|| self.report.listed_stats(self.node.time()))
     }
 
     fn awaited_keys(&self) -> (usize, usize) {

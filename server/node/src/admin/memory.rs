@@ -57,9 +57,7 @@ const SMALL: u64 = 5 * 1024 * 1024;
 pub(super) fn stats(call: Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (used, peak) = call.node.peak.sample();
     let resident = memory::resident();
-    let engine = &call.node.engine;
-    let databases: Vec<_> =
-        engine.listed_databases().map(|db| call.report.database_stats(db, call.node.time())).collect();
+    let databases = call.report.listed_stats(call.node.time());
     let overhead = Overhead::of(call.node, &databases);
     let (dataset, dataset_share) = overhead.dataset(used);
     let databases: Vec<_> = databases.into_iter().enumerate().filter(|(_, stats)| stats.keys > 0).collect();

@@ -83,6 +83,7 @@ pub(crate) async fn expire(thread: Rc<Thread>) {
             }
         }
         let _timer = Timer::start(Cause::Memory);
+        thread.node.engine.release_codec();
         allocator::collect();
         if thread.node.engine.has_garbage() {
             thread.node.freeing.wake();

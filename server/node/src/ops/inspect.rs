@@ -66,7 +66,7 @@ impl Census {
             (migration.id, slots.map(|slot| engine.count_slot(slot, || ()).0 as u64).sum())
         };
         Self {
-            databases: engine.listed_databases().map(|db| engine.database_stats(db, now)).collect(),
+            databases: engine.report(nuthatch_engine::OnBusy::Wait).listed_stats(now),
             awaited_keys: if node.clients.blocked() > 0 { engine.awaited_keys() } else { (0, 0) },
             leaving: node.cluster.iter().flat_map(outgoing).map(|migration| keys(&migration)).collect(),
         }

@@ -128,6 +128,8 @@ fn load(node: &Node) -> Result<(), StartError> {
         node.effects.disk.set_loaded(copy);
         node.role.set_loading(false);
     });
+    // Until the next tick, writers would pass for loaded data.
+    node.freeing.control.set_loading(super::upkeep::is_loading(node));
     Ok(())
 }
 

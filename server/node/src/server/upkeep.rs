@@ -30,7 +30,7 @@ const FEW_PER_SECOND: u64 = 100;
 const CLIENT_CHECK_MS: u64 = 950;
 
 /// Whether the node's data comes from a file or another node.
-fn is_loading(node: &Node) -> bool {
+pub(super) fn is_loading(node: &Node) -> bool {
     !node.effects.disk.is_loaded()
         || node.role.is_loading()
         || node.role.is_replica()

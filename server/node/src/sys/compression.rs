@@ -4,20 +4,22 @@
 //! [controller](super::memory::controller) says how far.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
 use std::time::Duration;
 
 use nuthatch_budget::{DataState, UNLIMITED};
 use nuthatch_config::MemoryRules;
-use nuthatch_engine::{Compressor, Demand, Engine, Pressure};
+use nuthatch_engine::{Compressor, Demand, Engine, Pressure, Training};
 use parking_lot::Mutex;
 
 use super::background::{Background, Reuse};
 use super::duty_cycle::DutyCycle;
 use super::memory::{self, BUDGET};
-use super::{clock, headroom};
+use super::{allocator, clock, headroom};
 
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(100);
+pub(super) const TRAINING_POLL: Duration = Duration::from_millis(5);
 /// Writers that wait for memory end a pause early.
 const DUTY: DutyCycle = DutyCycle::percent(50);
 /// Loaded data is recompressed until this part of the limit is free, so that the first client evicts nothing.
@@ -26,6 +28,13 @@ const ESTIMATE_REUSE: Reuse = Reuse { age: Duration::from_secs(1), duty: DutyCyc
 
 /// Until when an incoming migration needs memory. Its limit lies below that of clients.
 static MIGRATION_WAITS_UNTIL: AtomicU64 = AtomicU64::new(0);
+
+static IS_TRAINING: AtomicBool = AtomicBool::new(false);
+
+/// Whether a dictionary is being trained. Its memory is only estimated, so the size of the data is uncertain meanwhile.
+pub(crate) fn is_training() -> bool {
+    IS_TRAINING.load(Relaxed)
+}
 
 /// Asks for memory for arriving slots. Returns whether compression may still free some.
 pub(crate) fn free_for_migration(engine: &Engine) -> bool {
@@ -82,18 +91,44 @@ impl Control {
     /// Takes one step.
     pub(super) fn step(
         &self,
-        engine: &Engine,
+        engine: &Arc<Engine>,
         compressor: &mut Compressor,
         maxmemory: u64,
         rules: &MemoryRules,
     ) -> Outcome {
-        let pressure = |db| pressure(engine, maxmemory, rules, db);
         let replacement = self.replacement.lock().clone();
-        let has_worked = compressor.step(replacement.as_deref().unwrap_or(engine), clock::now(), pressure);
-        let pending = engine.used_databases().filter(|&db| engine.can_compress(Some(db), Demand::Load));
-        let pending_limit =
-            pending.map(pressure).filter(|own| own.used > own.limit).map(|own| own.limit).min();
-        Outcome { has_worked, pending_limit }
+        let compressed = replacement.as_ref().unwrap_or(engine);
+        let mut exceeded = Vec::new();
+        let pressure = |own: Option<usize>| {
+            // All that no option names have the same limits.
+            let db =
+                own.unwrap_or_else(|| rules.databases.iter().position(|rules| !rules.is_named).unwrap_or(0));
+            let pressure = pressure(engine, maxmemory, rules, db);
+            if pressure.used > pressure.limit {
+                exceeded.push((db, pressure.limit));
+            }
+            pressure
+        };
+        let has_worked = compressor.step(compressed, clock::now(), pressure, |training| {
+            IS_TRAINING.store(true, Relaxed);
+            spawn(training, compressed);
+        });
+        IS_TRAINING.store(compressor.is_training(), Relaxed);
+        let pending = exceeded.into_iter().filter(|&(db, _)| engine.can_compress(Some(db), Demand::Load));
+        Outcome { has_worked, pending_limit: pending.map(|(_, limit)| limit).min() }
+    }
+}
+
+/// Trains on a thread of its own, because writers may be waiting for the controller's.
+fn spawn(training: Training, engine: &Arc<Engine>) {
+    let engine = Arc::clone(engine);
+    let spawned = thread::Builder::new().name("nuthatch-train".to_owned()).spawn(move || {
+        training.run(&engine);
+        allocator::before_thread_exit();
+        memory::wake();
+    });
+    if let Err(error) = spawned {
+        tracing::debug!(%error, "Cannot start the training of a dictionary");
     }
 }
 

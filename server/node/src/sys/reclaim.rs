@@ -217,7 +217,7 @@ impl Reclaimer {
     ///
     /// While it `is_freeing`, the garbage would pass for data that must be compressed, for slabs that cannot be emptied, or for a reason
     /// to refuse writes. So the controller only measures and returns pages.
-    pub(super) fn step(&mut self, engine: &Engine, is_period_over: bool, is_freeing: bool) -> Duration {
+    pub(super) fn step(&mut self, engine: &Arc<Engine>, is_period_over: bool, is_freeing: bool) -> Duration {
         let began = clock::monotonic();
         let is_due = is_period_over && self.end_period();
         // A limit that is in force may be lowered, and must be followed at once.
@@ -237,6 +237,7 @@ impl Reclaimer {
         }
         let compressed = self.compressed;
         let compression_pause = match engine.compresses() {
+            true if self.compressor.is_training() => compression::TRAINING_POLL,
             true if compressed.has_worked => compression::pause_after(began.elapsed()),
             true => compression::POLL_EVERY,
             false => PERIOD,
@@ -334,7 +335,6 @@ impl Reclaimer {
     /// Measures what can be evicted and what else the container holds, and if `with_limit` also its limit.
     fn follow_limits(&mut self, engine: &Engine, with_limit: bool) {
         let limits = BUDGET.limits();
-        engine.limit_permanent_slots(Share::PermanentSlots.of(limits.lowest()) as usize);
         let is_shared = limits.process.max(limits.container) != UNLIMITED;
         if !with_limit && (!is_shared || self.cgroup_read.elapsed() < BUSY_POLL / 2) {
             return;

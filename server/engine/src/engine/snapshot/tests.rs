@@ -306,11 +306,12 @@ fn keys_that_are_swapped_behind_the_copier_are_saved() {
     let slot = Slot::of_key(b"a");
     let mut places = Some([0, 1].map(|db| Place { db, slot }));
     let swap_once = || {
-        if let Some([here, there]) = places.take() {
-            engine.swap_slots(
-                (here, &mut engine.slot(here).force_lock()),
-                (there, &mut engine.slot(there).force_lock()),
-            );
+        if let Some(places) = places.take() {
+            assert!(engine.swap_slot(
+                nuthatch_proto::ids::Timestamp(bench.now),
+                &mut engine.cell(slot).force_lock(),
+                places
+            ));
         }
         Ok::<(), ()>(())
     };

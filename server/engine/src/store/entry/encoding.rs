@@ -95,7 +95,7 @@ impl Encoding {
         self.contents.is_hash()
     }
 
-    /// Adds a value to its database's totals, or with a `sign` of -1 removes it.
+    /// Adds a value to the totals, or with a `sign` of -1 removes it.
     pub(super) fn count(&self, frame: &[u8], sign: i64) {
         let totals = &self.dictionary.totals;
         let stored = (frame.len() + size_of::<Self>()) as i64;

@@ -25,7 +25,8 @@ impl Position {
 }
 
 pub(crate) enum Part<'a> {
-    Buckets(&'a mut Segment),
+    /// A lone entry has none.
+    Buckets(Option<&'a mut Segment>),
     Key(&'a mut Entry),
 }
 
@@ -36,7 +37,8 @@ impl Part<'_> {
 
     pub(crate) fn defrag(&mut self, pass: &mut Pass) {
         match self {
-            Self::Buckets(segment) => segment.defrag(pass),
+            Self::Buckets(Some(segment)) => segment.defrag(pass),
+            Self::Buckets(None) => {}
             Self::Key(entry) => entry.defrag(pass),
         }
     }
@@ -55,6 +57,13 @@ impl Table {
     /// The first part from a position on, to which the position is moved.
     pub(crate) fn part(&mut self, at: &mut Position) -> Option<Part<'_>> {
         let segments = match &mut self.0 {
+            Form::Lone(entry) => {
+                return match (at.segment, at.word) {
+                    (0, 0) => Some(Part::Buckets(None)),
+                    (0, 1) => Some(Part::Key(entry)),
+                    _ => None,
+                };
+            }
             Form::One(segment) => std::slice::from_mut(segment),
             Form::Many(directory) => &mut directory.segments,
         };
@@ -71,6 +80,6 @@ impl Table {
                 at.skip_segment();
             }
         }
-        segments.get_mut(at.segment).map(Part::Buckets)
+        Some(Part::Buckets(Some(segments.get_mut(at.segment)?)))
     }
 }

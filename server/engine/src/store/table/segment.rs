@@ -31,7 +31,7 @@ pub(crate) struct Fingerprint {
 }
 
 /// Where an entry lies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     bucket: u32,
     position: u32,
@@ -44,6 +44,8 @@ pub(crate) struct Segment {
     len: u32,
     /// How many leading bits of the hash its entries have in common.
     pub(crate) depth: u8,
+    /// Its invalid values tell the forms of a table apart, which is then no larger than a segment.
+    _niche: bool,
 }
 
 /// How many entries are put into that many buckets: a little less than fit, so that few lie far from home.
@@ -69,7 +71,7 @@ fn fitting(len: usize) -> usize {
 
 impl Segment {
     pub(crate) fn with_capacity(depth: u8, entries: usize) -> Self {
-        let mut segment = Self { buckets: Box::default(), len: 0, depth };
+        let mut segment = Self { buckets: Box::default(), len: 0, depth, _niche: false };
         segment.lay_out(fitting(entries));
         segment
     }
@@ -216,7 +218,7 @@ impl Segment {
             index = self.after(index);
         }
         self.len -= 1;
-        if self.len() < capacity(self.buckets.len()) * 2 / 5 {
+        if self.len() < capacity(self.buckets.len()) * 2 / 5 && self.buckets.len() > 1 {
             self.lay_out(fitting(self.len() + self.len() / 4));
         }
         Some(entry)

@@ -5,128 +5,173 @@ use nuthatch_proto::slot::Slot;
 use parking_lot::Mutex;
 
 use super::wheel::{GROUP_BITS, Wheel};
-use super::{Hints, hint};
-use crate::store::entry::{Entry, ValueRef};
+use super::{Hints, Wheels};
+use crate::store::cells::Cells;
 use crate::store::mark::{OnBusy, Respect};
 use crate::store::shared::Shared;
-use crate::store::slot::SlotRef;
-use crate::value::Hash;
+use crate::store::slot::Place;
 
-/// How often a wheel is compared with its slots, in milliseconds.
+/// A wheel is compared with its slots after so many milliseconds, or once it has grown by a quarter.
 pub(crate) const COMPARE_EVERY: u64 = 1000;
+const TABLES_PER_PAUSE: u64 = 1 << GROUP_BITS;
 
-/// A wheel of fewer hints than this is not worth comparing.
-pub(crate) const COMPARE_FROM: usize = 2048;
+/// A wheel of fewer hints is rebuilt only if all are stale.
+pub(crate) const COMPARE_FROM: usize = 512;
 
-/// About how many keys a step reads.
-const KEYS_PER_STEP: usize = 512;
+/// About how many keys a step reads, and what a read of one table counts as at least.
+const KEYS_PER_STEP: usize = 1024;
+const KEYS_PER_READ: usize = 4;
 
-const GROUP_LEN: usize = 1 << GROUP_BITS;
-
-/// The first slot that may have keys, from an index on.
-pub(super) type NextSlot<'f, 'e> = &'f dyn Fn(usize) -> Option<(Slot, SlotRef<'e>)>;
+/// One wheel and its slots.
+pub(super) struct Source<'a> {
+    pub(super) wheels: &'a Wheels,
+    pub(super) shared: &'a Shared,
+    pub(super) cells: &'a Cells,
+    pub(super) number: usize,
+}
 
 pub(super) enum Rebuild {
-    Idle {
-        compared: Timestamp,
-    },
-    /// The keys before this slot of the group and this cursor have hints on the new wheel.
-    Filling {
-        slot: usize,
-        cursor: u64,
-    },
+    Idle(Comparison),
+    /// The keys before that position have hints on the new wheel.
+    Filling(Position),
+    /// All keys have.
+    Filled,
+}
+
+/// When a wheel was last compared with its slots.
+#[derive(Default)]
+pub(super) struct Comparison {
+    time: Timestamp,
+    /// Its hints then.
+    len: usize,
+    /// How many tables were read. Many lengthen the pause, so that an idle node rests however many databases it has.
+    tables: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Position {
+    slot: usize,
+    db: usize,
+    cursor: u64,
 }
 
 impl Default for Rebuild {
     fn default() -> Self {
-        Self::Idle { compared: Timestamp::default() }
+        Self::Idle(Comparison::default())
     }
 }
 
 impl Rebuild {
+    pub(super) fn is_running(&self) -> bool {
+        !matches!(self, Self::Idle(_))
+    }
+
+    /// Has the next comparison follow the shortest pause.
+    pub(super) fn hasten(&mut self) {
+        if let Self::Idle(last) = self {
+            last.tables = 0;
+        }
+    }
+
     /// Returns whether it has made progress.
-    pub(super) fn step(
-        &mut self,
-        now: Timestamp,
-        shared: &Shared,
-        hints: &Mutex<Hints>,
-        slots: NextSlot<'_, '_>,
-    ) -> bool {
+    pub(super) fn step(&mut self, now: Timestamp, source: &Source<'_>) -> bool {
         match self {
-            Self::Idle { compared } => {
-                if !is_due(now, compared, hints, slots) {
+            Self::Idle(last) => {
+                if !source.is_due(now, last) {
                     return false;
                 }
                 // An expiry time that is set from here on gets its hint on the new wheel. An earlier one is found in its slot.
-                let mut hints = hints.lock();
+                let mut hints = source.hints().lock();
                 hints.old = Some(hints.wheel.take().unwrap_or_else(|| Box::new(Wheel::new(now))));
-                hints.is_incomplete = false;
-                *self = Self::Filling { slot: 0, cursor: 0 };
+                hints.arrived = 0;
+                *self = Self::Filling(Position::default());
             }
-            Self::Filling { slot, cursor } if *slot < GROUP_LEN => {
-                let mut keys = 0;
-                while keys < KEYS_PER_STEP && *slot < GROUP_LEN {
-                    let Some((next, cell)) = slots(*slot) else {
-                        *slot = GROUP_LEN;
-                        break;
-                    };
-                    if std::mem::replace(slot, next.index() % GROUP_LEN) != *slot {
-                        *cursor = 0;
-                    }
-                    let Some(data) = cell.lock(OnBusy::Defer, Respect::Nobody) else { return keys > 0 };
-                    if data.timed() == 0 {
-                        *cursor = 0;
-                    } else {
-                        let entries = data.next_entries(&shared.hash, cursor);
-                        keys += entries.len().max(KEYS_PER_STEP / 32);
-                        let mut hints = hints.lock();
-                        for entry in entries {
-                            for time in expiry_times(entry) {
-                                hints.push(now, hint(*slot as u8, shared.hash.of(entry.key())), time);
-                            }
-                        }
-                    }
-                    *slot += usize::from(*cursor == 0);
-                }
-            }
-            Self::Filling { .. } => {
-                let old = hints.lock().old.take();
+            Self::Filling(position) => match source.fill(now, position) {
+                Some(keys) => return keys > 0,
+                None => *self = Self::Filled,
+            },
+            Self::Filled => {
+                let mut hints = source.hints().lock();
+                *self = Self::Idle(Comparison { time: now, len: hints.len(), tables: 0 });
+                let old = hints.old.take();
+                drop(hints);
                 if let Some(wheel) = old {
-                    shared.reclaim.wheel(wheel);
+                    source.shared.reclaim.wheel(wheel);
                 }
-                *self = Self::Idle { compared: now };
             }
         }
         true
     }
 }
 
-fn is_due(now: Timestamp, compared: &mut Timestamp, hints: &Mutex<Hints>, slots: NextSlot<'_, '_>) -> bool {
-    let hints = hints.lock();
-    if hints.is_incomplete || hints.wheel.as_ref().is_some_and(|wheel| wheel.is_on_other_clock(now)) {
-        return true;
+impl Source<'_> {
+    fn hints(&self) -> &Mutex<Hints> {
+        &self.wheels.groups[self.number].hints
     }
-    let len = hints.len();
-    drop(hints);
-    if len == 0 || now.0.abs_diff(compared.0) < COMPARE_EVERY {
-        return false;
-    }
-    *compared = now;
-    // A database that has lost its keys does not keep their hints.
-    if len < COMPARE_FROM {
-        return slots(0).is_none();
-    }
-    let all = std::iter::successors(slots(0), |(slot, _)| slots(slot.index() % GROUP_LEN + 1));
-    let timed: Option<usize> =
-        all.map(|(_, cell)| Some(cell.lock(OnBusy::Defer, Respect::Nobody)?.timed())).sum();
-    timed.is_some_and(|timed| len > 2 * timed + COMPARE_FROM / 2)
-}
 
-/// Of the key, and of its earliest field.
-fn expiry_times(entry: &Entry) -> impl Iterator<Item = Timestamp> {
-    let field = match entry.has_field_deadlines().then(|| entry.value()) {
-        Some(ValueRef::Object(object)) => object.expiring().and_then(Hash::called),
-        Some(ValueRef::String(_) | ValueRef::Module(_) | ValueRef::CompressedHash(_)) | None => None,
-    };
-    entry.deadline().into_iter().chain(field)
+    /// Those that may have keys, from an index on.
+    fn slots(&self, first: usize) -> impl Iterator<Item = Slot> {
+        let slots = self.shared.occupancy.slots_from(None, first.max(self.number << GROUP_BITS));
+        slots.take_while(|slot| slot.index() >> GROUP_BITS == self.number)
+    }
+
+    /// Returns how many keys it has read, or `None` if those were the last.
+    fn fill(&self, now: Timestamp, position: &mut Position) -> Option<usize> {
+        let mut read = 0;
+        for slot in self.slots(position.slot) {
+            if slot.index() != position.slot {
+                *position = Position { slot: slot.index(), ..Position::default() };
+            }
+            let Some(data) = self.cells.get(slot).lock(OnBusy::Defer, Respect::Nobody) else {
+                return Some(read);
+            };
+            for (db, keys) in data.keys_from(position.db).into_iter().filter(|(_, keys)| keys.timed() > 0) {
+                if db != position.db {
+                    *position = Position { db, cursor: 0, ..*position };
+                }
+                loop {
+                    if read >= KEYS_PER_STEP {
+                        return Some(read);
+                    }
+                    let entries = keys.next_entries(&self.shared.hash, &mut position.cursor);
+                    read += entries.len().max(KEYS_PER_READ);
+                    self.wheels.push_each(now, self.shared, Place { db, slot }, entries.iter().copied());
+                    if position.cursor == 0 {
+                        break;
+                    }
+                }
+            }
+            *position = Position { slot: slot.index() + 1, ..Position::default() };
+        }
+        None
+    }
+
+    fn is_due(&self, now: Timestamp, last: &mut Comparison) -> bool {
+        let mut hints = self.hints().lock();
+        if hints.is_incomplete() || hints.wheel.as_ref().is_some_and(|wheel| wheel.is_on_other_clock(now)) {
+            return true;
+        }
+        hints.arrived = 0;
+        let len = hints.len();
+        drop(hints);
+        let has_grown = len >= COMPARE_FROM && len > last.len + last.len / 4;
+        let pause = COMPARE_EVERY * (1 + last.tables / TABLES_PER_PAUSE);
+        if len == 0 || (!has_grown && now.0.abs_diff(last.time.0) < pause) {
+            return false;
+        }
+        *last = Comparison { time: now, len, tables: 0 };
+        // So many expiry times justify the wheel's size.
+        let mut wanted = if len < COMPARE_FROM { 1 } else { (len - COMPARE_FROM / 2) / 2 };
+        for slot in self.slots(0) {
+            let Some(data) = self.cells.get(slot).lock(OnBusy::Defer, Respect::Nobody) else { return false };
+            for (_, keys) in data.all_keys() {
+                last.tables += 1;
+                wanted = wanted.saturating_sub(keys.timed());
+                if wanted == 0 {
+                    return false;
+                }
+            }
+        }
+        true
+    }
 }

@@ -9,17 +9,16 @@ use super::coming::Coming;
 use super::slot::{Target, swap_locked};
 use super::{Applied, Divergence, Unapplied};
 use crate::engine::Engine;
-use crate::engine::locked::Guard;
+use crate::engine::locked::LockedSlots;
+use crate::execute::waiting::serve_all_copied;
 use crate::format::record::{Change, Group, Malformed, Record};
 use crate::store::context::Context;
 use crate::store::effect::Effect;
 use crate::store::mark::{Holder, OnBusy, Respect};
-use crate::store::slot::Place;
+use crate::store::slot::{Locks, Place};
 
 /// Ascending, each once.
 type Places = SmallVec<[Place; 16]>;
-/// One for each place. A guard is taken out while a [`Target`] has it.
-type Guards<'e> = SmallVec<[Option<Guard<'e>>; 16]>;
 
 /// With more places, a group takes too long for a thread with other duties.
 const PLACES_AT_ONCE: usize = 1024;
@@ -44,39 +43,39 @@ impl Engine {
     ) -> Result<bool, Unapplied> {
         let Some(group) = coming.group()? else { return Ok(false) };
         let (places, end) = (self.places_in(group, coming.at())?, coming.at() + group.encoded_len());
-        let Some(mut guards) = self.lock_group(&places, timeout) else { return Ok(false) };
-        let index_of = |place| places.partition_point(|other| *other < place);
+        let Some(mut locks) = self.lock_group(&places, timeout) else { return Ok(false) };
         coming.enter_group(group);
         while coming.at() < end
             && let Some(record) = coming.next()?
         {
+            let (place, other) = places_of(&record);
             if let Change::Effect(Effect::Move { .. }) = record.change {
-                coming.note(self.apply_move(cx, &record, &places, &mut guards))?;
-                continue;
-            }
-            let (place, swapped) = places_of(&record);
-            let mut guard = guards[index_of(place)].take().expect("every place is locked");
-            if let Some(other) = swapped {
-                let second = guards[index_of(other)].as_deref_mut().ok_or(Divergence::NoDatabase(other.db));
-                coming.note(
-                    second.and_then(|second| swap_locked(self, cx, (place, &mut guard), (other, second))),
-                )?;
+                coming.note(self.apply_move(cx, &record, &mut locks))?;
+            } else if let Some(other) = other {
+                let data = locks.select(self.shared(), place).expect("every place is locked");
+                coming.note(swap_locked(self, cx, data, place, other.db).map(drop))?;
             } else {
-                let mut target = Target::of(self, cx, place, guard);
-                while coming.at() < end
-                    && let Some(record) = coming.next()?.filter(|next| places_of(next) == (place, None))
-                {
-                    let applied = target.apply(&record);
-                    target.finish(&record, applied, coming)?;
-                }
-                guard = target.into_guard();
+                locks.lend(self.shared(), place, |guard| {
+                    let mut target = Target::of(self, cx, place, guard);
+                    while coming.at() < end
+                        && let Some(record) = coming.next()?.filter(|next| places_of(next) == (place, None))
+                    {
+                        let applied = target.apply(&record);
+                        target.finish(&record, applied, coming)?;
+                    }
+                    Ok::<_, Unapplied>(target.into_guard())
+                })?;
             }
-            guards[index_of(place)] = Some(guard);
         }
-        for (place, guard) in places.iter().zip(guards.into_iter().flatten()) {
-            self.serve_all_copied(cx, *place, guard);
-        }
+        self.end_group(cx, &places, locks);
         Ok(true)
+    }
+
+    fn end_group<'e>(&'e self, cx: &mut Context<'_>, places: &[Place], locks: Locks<'e>) {
+        let mut slots = LockedSlots::many(self, 0, locks);
+        if slots.is_attended() {
+            serve_all_copied(cx, &mut slots, places);
+        }
     }
 
     /// Applies a move outside any group.
@@ -87,36 +86,29 @@ impl Engine {
             return Err(Divergence::NoDatabase(to.db));
         }
         let places = [from.min(to), from.max(to)];
-        let mut guards = self.lock_group(&places, None).expect("it has no timeout");
-        self.apply_move(cx, record, &places, &mut guards)?;
-        for (place, guard) in places.into_iter().zip(guards.into_iter().flatten()) {
-            self.serve_all_copied(cx, place, guard);
-        }
+        let mut locks = self.lock_group(&places, None).expect("it has no timeout");
+        self.apply_move(cx, record, &mut locks)?;
+        self.end_group(cx, &places, locks);
         Ok(())
     }
 
-    fn apply_move<'e>(
-        &'e self,
-        cx: &mut Context<'_>,
-        record: &Record<'_>,
-        places: &[Place],
-        guards: &mut Guards<'e>,
-    ) -> Applied {
+    fn apply_move<'e>(&'e self, cx: &mut Context<'_>, record: &Record<'_>, locks: &mut Locks<'e>) -> Applied {
         let (Change::Effect(Effect::Move { key, to, .. }), (source, Some(destination))) =
             (record.change, places_of(record))
         else {
             return Err(Divergence::BadValue);
         };
-        let index = places.partition_point(|place| *place < source);
-        let mut target = Target::of(self, cx, source, guards[index].take().expect("every place is locked"));
-        let entry = target.take_out(record, key)?;
-        guards[index] = Some(target.into_guard());
-        let index = places.partition_point(|place| *place < destination);
-        let mut target =
-            Target::of(self, cx, destination, guards[index].take().expect("every place is locked"));
-        target.take_in(record, to, entry)?;
-        guards[index] = Some(target.into_guard());
-        Ok(())
+        let mut entry = None;
+        locks.lend(self.shared(), source, |guard| {
+            let mut target = Target::of(self, cx, source, guard);
+            entry = Some(target.take_out(record, key)?);
+            Ok(target.into_guard())
+        })?;
+        locks.lend(self.shared(), destination, |guard| {
+            let mut target = Target::of(self, cx, destination, guard);
+            target.take_in(record, to, entry.ok_or(Divergence::NoKey)?)?;
+            Ok(target.into_guard())
+        })
     }
 
     fn places_in(&self, group: Group<'_>, at: usize) -> Result<Places, Unapplied> {
@@ -131,20 +123,19 @@ impl Engine {
         }
         places.sort_unstable();
         places.dedup();
-        match places.last().filter(|last| last.db >= self.databases()) {
-            Some(last) => Err(Unapplied::Diverged { at, why: Divergence::NoDatabase(last.db) }),
+        match places.iter().find(|place| place.db >= self.databases()) {
+            Some(place) => Err(Unapplied::Diverged { at, why: Divergence::NoDatabase(place.db) }),
             None => Ok(places),
         }
     }
 
     /// Holds no lock while it waits for a script, which may need another of these slots.
-    fn lock_group(&self, places: &[Place], timeout: Option<Duration>) -> Option<Guards<'_>> {
-        debug_assert!(places.is_sorted_by(|a, b| a < b), "slot locks are taken in ascending order");
-        let lock = |&place: &Place| match timeout {
-            Some(timeout) => self.slot(place).lock(timeout, Respect::ALL_AFTER_SPIN),
-            None => self.slot(place).lock(OnBusy::Wait, self.all_but(Holder::NONE)),
+    fn lock_group(&self, places: &[Place], timeout: Option<Duration>) -> Option<Locks<'_>> {
+        let lock = |slot| match timeout {
+            Some(timeout) => self.cell(slot).lock(timeout, Respect::ALL_AFTER_SPIN),
+            None => self.cell(slot).lock(OnBusy::Wait, self.all_but(Holder::NONE)),
         };
-        let lock_all = || places.iter().map(|place| lock(place).map(Some)).collect::<Option<Guards<'_>>>();
+        let lock_all = || Locks::acquire(places, lock).ok();
         match timeout {
             Some(_) => (places.len() <= PLACES_AT_ONCE).then(lock_all)?,
             None => Some(self.outwait_scripts(lock_all)),

@@ -90,7 +90,7 @@ impl<'a> Partitions<'a> {
     /// Whether a blocked client may be served, who would see a state in between.
     pub fn may_serve_readers(&self, engine: &Engine) -> bool {
         let existing = self.streams.iter().filter(|place| place.db < engine.databases());
-        existing.filter_map(|place| engine.existing_slot(*place)).any(|slot| {
+        existing.map(|place| engine.slot(*place)).any(|slot| {
             let Some(data) = slot.lock(OnBusy::Defer, Respect::Nobody) else { return true };
             data.attention().is_some_and(|attention| attention.awaited().next().is_some())
         })

@@ -11,8 +11,9 @@ use super::events::{Events, KeyState};
 use super::{Applied, Divergence};
 use crate::base::notice::Classes;
 use crate::engine::Engine;
-use crate::engine::locked::Guard;
+use crate::engine::locked::{Guard, LockedSlots};
 use crate::engine::snapshot::Snapshot;
+use crate::execute::waiting::serve_all_copied;
 use crate::format::rdb;
 use crate::format::record::{Change, Record};
 use crate::store::context::Context;
@@ -156,7 +157,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     }
 
     pub(super) fn is_shut(&self) -> bool {
-        self.slot.gate == Gate::Shut
+        self.slot.gate() == Gate::Shut
     }
 
     /// A short record can make a long string, but none that is longer than any is, here or by default.
@@ -230,7 +231,7 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
     pub(super) fn take_in(&mut self, moved: &Record<'_>, to: &[u8], mut entry: Entry) -> Applied {
         let Place { db, slot } = self.place;
         if db != moved.db {
-            // A dictionary stays within its database.
+            // This database may have another dictionary.
             entry.decompress();
         }
         // Snapshots and indexes hear that the key changes in any way.
@@ -356,41 +357,30 @@ impl<'e, 'x, 'c> Target<'e, 'x, 'c> {
 
     /// Exchanges the keys of the slot with those of the same slot in another database.
     pub(super) fn swap(self, with: usize) -> Applied {
-        let Self { engine, cx, place, slot, .. } = self;
-        // Both are locked in the order of all locks.
-        drop(slot);
-        if with >= engine.databases() || with == place.db {
-            return Err(Divergence::NoDatabase(with));
-        }
-        let other = Place { db: with, ..place };
-        let (low, high) = (place.min(other), place.max(other));
-        let (mut left, mut right) = (engine.slot(low).force_lock(), engine.slot(high).force_lock());
-        swap_locked(engine, cx, (low, &mut left), (high, &mut right))?;
-        engine.serve_all_copied(cx, low, left);
-        engine.serve_all_copied(cx, high, right);
+        let Self { engine, cx, place, mut slot, .. } = self;
+        let places = swap_locked(engine, cx, &mut slot, place, with)?;
+        slot.select(engine.shared(), place);
+        serve_all_copied(cx, &mut LockedSlots::one(engine, place.db, place.slot, slot), &places);
         Ok(())
     }
 }
 
-/// Exchanges the keys of one slot in two databases.
+/// Exchanges the keys of one slot in two databases. Returns both places.
 pub(super) fn swap_locked(
     engine: &Engine,
     cx: &Context<'_>,
-    (here, left): (Place, &mut SlotData),
-    (there, right): (Place, &mut SlotData),
-) -> Applied {
-    if left.len() + right.len() == 0 {
+    data: &mut SlotData,
+    place: Place,
+    with: usize,
+) -> Result<[Place; 2], Divergence> {
+    if with >= engine.databases() || with == place.db {
+        return Err(Divergence::NoDatabase(with));
+    }
+    let places = [place, Place { db: with, ..place }];
+    if !engine.swap_slot(cx.now, data, places) {
         return Err(Divergence::NoKeys);
     }
-    // A watched key changes if it is there before or after.
-    left.touch_live(engine.shared(), cx.now);
-    right.touch_live(engine.shared(), cx.now);
-    engine.swap_slots((here, left), (there, right));
-    for (place, slot) in [(here, left), (there, right)] {
-        slot.touch_live(engine.shared(), cx.now);
-        engine.push_hints(place, slot);
-        engine.shared().compression.reset(place.db);
-    }
-    engine.tell_observer(|observer| observer.slot_changed(here.slot));
-    Ok(())
+    engine.shared().compression.note_swap(place.db, with);
+    engine.tell_observer(|observer| observer.slot_changed(place.slot));
+    Ok(places)
 }

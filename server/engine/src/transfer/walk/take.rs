@@ -2,18 +2,19 @@
 //!
 //! Nothing here is as long as what a slot holds: a piece ends when it has its bytes or has looked at [`STEPS`] buckets.
 
+use nuthatch_proto::slot::Slot;
+
 use super::large::{Large, Sent};
 use super::long::{Borrowed, Long, Trailer};
 use super::{Point, Walk, tell};
 use crate::base::{End, work};
 use crate::engine::Engine;
-use crate::engine::everywhere::PATIENCE;
-use crate::engine::locked::Guard;
+use crate::engine::locking::PATIENCE;
 use crate::format::{rdb, record};
 use crate::store::effect::Effect;
 use crate::store::entry::{Decoded, Entry, ValueRef};
 use crate::store::mark::Respect;
-use crate::store::slot::Place;
+use crate::store::slot::{Place, SlotData};
 use crate::store::stamp::Used;
 use crate::store::table::Table;
 use crate::value::module::Module;
@@ -41,21 +42,18 @@ impl Engine {
     ) -> Result<u64, E> {
         walk.end_piece(out);
         let Some(&slot) = walk.slots.get(walk.done) else { return Ok(0) };
-        let Some((mut slots, at)) = self.lock_everywhere(slot, PATIENCE, Respect::ALL_AFTER_SPIN, at) else {
-            return Ok(0);
-        };
-        pass(walk, at, out)?;
+        let Some(mut data) = self.cell(slot).lock(PATIENCE, Respect::ALL_AFTER_SPIN) else { return Ok(0) };
+        pass(walk, at(), out)?;
         if walk.slots.get(walk.done) != Some(&slot) {
             return Ok(0);
         }
         let _step = work::Step::begin("copying a slot");
         let before = out.len();
         match walk.current.large.pop() {
-            None => self.next_keys(walk, &slots, out),
+            None => self.next_keys(walk, slot, &data, out),
             Some(mut large) => {
-                let guard = slots.iter_mut().find(|(place, _)| place.db == large.db);
-                let sent =
-                    guard.and_then(|(place, guard)| self.more_of(walk, &mut large, *place, guard, out));
+                let place = Place { db: large.db, slot };
+                let sent = self.more_of(walk, &mut large, place, data.select(self.shared(), place), out);
                 walk.current.large.push(Large { sent: sent.unwrap_or(Sent::All), ..large });
             }
         }
@@ -66,13 +64,14 @@ impl Engine {
     }
 
     /// The keys from the walk's point on.
-    fn next_keys(&self, walk: &mut Walk, slots: &[(Place, Guard<'_>)], out: &mut Vec<u8>) {
+    fn next_keys(&self, walk: &mut Walk, slot: Slot, data: &SlotData, out: &mut Vec<u8>) {
         let (from, enough, mut steps) = (walk.current.point, out.len() + walk.piece, 0);
-        for (place, slot) in slots.iter().filter(|(place, _)| place.db >= from.db) {
+        for (db, keys) in data.keys_from(from.db) {
+            let place = Place { db, slot };
             let begin = if place.db == from.db { from.at } else { 0 };
             let mut cursor = begin;
             if begin == 0 {
-                slot.prefetch_entries();
+                keys.prefetch_entries();
             }
             loop {
                 if out.len() >= enough || !walk.current.large.is_empty() || steps == STEPS {
@@ -80,7 +79,7 @@ impl Engine {
                     return;
                 }
                 steps += 1;
-                cursor = slot.scan(cursor, |entry| {
+                cursor = keys.scan(cursor, |entry| {
                     let key = entry.key();
                     // A table that was laid out anew may show again what was sent.
                     if Table::point(self.hash().of(key)) < begin || walk.current.is_early(place.db, key) {
@@ -88,7 +87,7 @@ impl Engine {
                     }
                     walk.current.known.get_or_insert_with(|| Box::from(key));
                     let used = self.shared().history(place.db, entry, self.history_time());
-                    if is_large(entry, walk.piece) || !whole(out, *place, entry, used) {
+                    if is_large(entry, walk.piece) || !whole(out, place, entry, used) {
                         walk.current.large.push(Large::new(place.db, key.into()));
                     } else {
                         walk.keys += 1;
@@ -108,7 +107,7 @@ impl Engine {
         walk: &mut Walk,
         large: &mut Large,
         place: Place,
-        slot: &mut Guard<'_>,
+        slot: &mut SlotData,
         out: &mut Vec<u8>,
     ) -> Option<Sent> {
         let key = &*large.key;

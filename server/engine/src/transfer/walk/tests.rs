@@ -395,8 +395,8 @@ fn a_long_string_gets_its_room_at_once() {
     moved.run("APPEND {a}k x");
     moved.passed = moved.source.log.len();
     let capacity = |node: &Node| {
-        let (slots, ()) = node.engine.force_lock_everywhere(Slot::of_key(b"a"), || ());
-        slots.iter().flat_map(|(_, slot)| slot.iter()).map(|entry| entry.capacity()).sum::<usize>()
+        let data = node.engine.cell(Slot::of_key(b"a")).force_lock();
+        data.all_keys().flat_map(|(_, slot)| slot.iter()).map(|entry| entry.capacity()).sum::<usize>()
     };
     let wanted = 3_000_000 + 3_000_000 / 8;
     assert!(capacity(&moved.source.primary) > wanted);

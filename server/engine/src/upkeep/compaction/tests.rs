@@ -15,7 +15,7 @@ fn copy(address: usize, bytes: &mut [u8]) -> bool {
 
 fn blocks(engine: &Engine) -> Vec<Draining> {
     let mut blocks = Vec::new();
-    for (_, slot) in engine.existing_slots() {
+    for slot in engine.used_databases().flat_map(|db| engine.existing_in(db)) {
         for entry in slot.force_lock().iter() {
             let start = entry.address().addr();
             let block_size = usable_size(entry.prefetch_body());

@@ -1,4 +1,4 @@
-//! One pass over a database that compresses cold strings and moves values to the current dictionary.
+//! One pass over a group of databases that compresses cold strings and moves values to the current dictionary.
 //!
 //! It follows SCAN's order, so it meets every key that stays throughout. It includes slots that are still arriving.
 
@@ -11,7 +11,7 @@ use crate::base::work;
 use crate::engine::Engine;
 use crate::engine::cursor::Cursor;
 use crate::store::codec::Encoder;
-use crate::store::compression::{LENGTHS, Signals};
+use crate::store::compression::{GroupId, LENGTHS, Signals};
 use crate::store::entry::{Entry, Heat, Streak};
 use crate::store::mark::{OnBusy, Respect};
 
@@ -30,7 +30,7 @@ pub(super) enum Goal {
 
 pub(super) struct Sweep {
     goal: Goal,
-    db: usize,
+    id: GroupId,
     cursor: Cursor,
     /// The uncompressed bytes at the start, and those that were left plain for being hot.
     uncompressed: u64,
@@ -41,11 +41,11 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    pub(super) fn new(goal: Goal, db: usize, signals: &Signals) -> Self {
+    pub(super) fn new(goal: Goal, id: GroupId, signals: &Signals) -> Self {
         Self {
             goal,
-            db,
-            cursor: Cursor::in_database(db, 0, 0),
+            id,
+            cursor: id.map_or(Cursor::ALL, Cursor::of_database),
             uncompressed: signals.uncompressed.load(Relaxed),
             kept: 0,
             compressed: 0,
@@ -58,8 +58,8 @@ impl Sweep {
         // A look at a bucket counts as up to eight entries, even if it is empty.
         let _step = work::Step::with_budget("compression", STEP / LOOK * 8);
         let shared = engine.shared();
-        let database = shared.compression.database(self.db);
-        let current = Arc::clone(&database.encoder.read());
+        let group = shared.compression.group(self.id);
+        let current = Arc::clone(&group.encoder.read());
         let retries = self.goal == Goal::Convert;
         let is_due = |entry: &Entry| {
             let is_done =
@@ -69,6 +69,10 @@ impl Sweep {
         let mut effort = 0;
         while effort < STEP {
             let Some((place, cell)) = self.cursor.seek(engine) else { return false };
+            if shared.compression.id_of(place.db) != self.id {
+                self.cursor.skip_database();
+                continue;
+            }
             let Some(mut data) = cell.lock(OnBusy::Defer, Respect::Nobody) else { return true };
             let mut due = SmallVec::<[_; 16]>::new();
             let next = data.scan(self.cursor.bucket, |entry| {
@@ -93,9 +97,10 @@ impl Sweep {
                     };
                     match dense {
                         Some(dense) => _ = entry.compress(dense, Streak::default()),
-                        None if database.compress(entry, Streak::default()) == 0 => return,
+                        None if group.compress(entry, Streak::default()) == 0 => return,
                         None => {}
                     }
+                    shared.compression.index_plain_hash(place.db, entry);
                     effort += len;
                 });
             }

@@ -1,6 +1,7 @@
 //! Compression where it meets commands, copies and memory limits.
 
 use super::*;
+use crate::base::rng::Rng;
 use crate::testing::Bench;
 
 const AMPLE: Pressure = Pressure { used: 0, limit: 1 << 30, evicts: true, is_short: false };
@@ -30,17 +31,22 @@ impl Cache {
         self.settle(AMPLE)
     }
 
+    fn step(&mut self, pressure: Pressure) -> bool {
+        let engine = &self.bench.engine;
+        self.compressor.step(engine, Timestamp(self.bench.now), |_| pressure, |training| training.run(engine))
+    }
+
     fn settle(&mut self, pressure: Pressure) -> CompressionStats {
         self.bench.now += 10_000;
         self.bench.engine.reclaim(usize::MAX);
-        while self.compressor.step(&self.bench.engine, Timestamp(self.bench.now), |_| pressure) {}
+        while self.step(pressure) {}
         self.bench.engine.compression_stats()
     }
 
     /// Steps until a client's write would evict or be refused.
     fn run_out(&mut self) {
         while self.bench.engine.can_compress(None, Demand::Write) {
-            assert!(self.compressor.step(&self.bench.engine, Timestamp(self.bench.now), |_| SHORT));
+            assert!(self.step(SHORT));
         }
     }
 
@@ -147,8 +153,86 @@ fn the_dictionary_follows_the_workload_and_goes_with_a_flush() {
     cache.bench.db = 1;
     cache.bench.check("FLUSHDB", "+OK");
     cache.bench.engine.reclaim(usize::MAX);
-    let stats = cache.bench.engine.compression_stats();
+    let stats = cache.settle(AMPLE);
     assert_eq!((stats.values, stats.dictionaries), (2, 0));
+    cache.fill(1);
+    cache.bench.check("FLUSHALL", "+OK");
+    cache.bench.engine.reclaim(usize::MAX);
+    assert_eq!(cache.bench.engine.compression_stats(), CompressionStats::default());
+}
+
+#[test]
+fn databases_share_a_dictionary_unless_they_are_apart() {
+    let mut cache = Cache::new();
+    for db in 0..3 {
+        cache.bench.db = db;
+        assert_eq!(cache.fill(1).dictionaries, 1);
+    }
+    for (is_apart, dictionaries) in [(true, 2), (false, 1)] {
+        cache.bench.engine.compress_apart(1, is_apart);
+        let stats = cache.settle(AMPLE);
+        assert_eq!((stats.values, stats.dictionaries), (9000, dictionaries));
+    }
+}
+
+#[test]
+fn steps_go_on_during_a_training_and_only_one_runs() {
+    let mut cache = Cache::new();
+    cache.bench.engine.compress_apart(1, true);
+    for db in [0, 1] {
+        cache.bench.db = db;
+        (0..3000).for_each(|n| cache.bench.check(&format!("SET {n} {}", record(1, n)), "+OK"));
+    }
+    let mut trainings = Vec::new();
+    for _ in 0..3 {
+        let now = Timestamp(cache.bench.now);
+        assert!(cache.compressor.step(
+            &cache.bench.engine,
+            now,
+            |_| AMPLE,
+            |training| trainings.push(training)
+        ));
+    }
+    assert!(trainings.len() == 1 && cache.compressor.is_training());
+    // Its thread could not be started.
+    drop(trainings);
+    assert_eq!(cache.settle(AMPLE).dictionaries, 2);
+}
+
+#[test]
+fn a_deletion_without_memory_compresses_again_after_the_option_was_turned_off() {
+    let mut cache = Cache::new();
+    (0..3000).for_each(|n| _ = cache.bench.run(&format!("{} token 1", hash(&n.to_string(), n))));
+    let before = cache.settle(AMPLE);
+    cache.bench.engine.set_compression(false);
+    cache.settle(FULL);
+    (0..3000).for_each(|n| cache.bench.check(&format!("HDEL {n} token"), ":1"));
+    let after = cache.bench.engine.compression_stats();
+    assert!(after.values == 3000 && after.stored_bytes <= before.stored_bytes, "{after:?}");
+}
+
+#[test]
+fn a_long_hash_that_stays_plain_becomes_a_table() {
+    let mut cache = Cache::new();
+    let mut tuning = crate::Tuning::default();
+    tuning.limits.hash_value = 1024;
+    cache.bench.engine.tune(tuning);
+    cache.fill(1);
+    let mut rng = Rng::new(1);
+    for field in 0..100 {
+        let noise: Vec<u8> = (0..20).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+        cache.bench.run_words(&[&b"HSET"[..], b"random", field.to_string().as_bytes(), &noise]);
+        cache.bench.run(&format!("HSET long {field} {}", record(1, field)));
+        for key in ["expiring", "compressed"] {
+            cache.bench.run(&format!("HSET {key} {field} {field:0200}"));
+        }
+    }
+    cache.bench.run("HEXPIRE expiring 99999 FIELDS 1 0");
+    (0..3).for_each(|_| _ = cache.settle(AMPLE));
+    for key in ["random", "long", "expiring"] {
+        cache.bench.check(&format!("OBJECT ENCODING {key}"), "hashtable");
+    }
+    cache.bench.check("OBJECT ENCODING compressed", "listpack");
 }
 
 /// The steps assert their own bounds.
@@ -189,7 +273,7 @@ fn a_hot_value_is_plain_until_it_cools_and_causes_no_first_eviction() {
     cache.settle(FULL);
     assert_eq!(cache.read_often(), 3000, "a cache that is only read evicts nothing");
     cache.bench.check(&format!("SET 8 {}", record(1, 8)), "+OK");
-    cache.compressor.step(&cache.bench.engine, Timestamp(cache.bench.now), |_| FULL);
+    cache.step(FULL);
     assert_eq!(cache.read_often(), 2999);
 }
 
@@ -217,9 +301,7 @@ fn swaps_and_toggles_keep_the_dictionary_until_no_value_uses_it() {
     for _ in 0..6 {
         cache.bench.check("SWAPDB 0 1", "+OK");
         [false, true].into_iter().for_each(|is_on| cache.bench.engine.set_compression(is_on));
-        (0..2).for_each(|_| {
-            _ = cache.compressor.step(&cache.bench.engine, Timestamp(cache.bench.now), |_| AMPLE)
-        });
+        (0..2).for_each(|_| _ = cache.step(AMPLE));
         assert_eq!(cache.bench.engine.compression_stats(), before);
     }
     (0..3000).for_each(|n| cache.bench.check(&format!("DEL {n}"), ":1"));

@@ -2,8 +2,8 @@
 //!
 //! The numbers of keys are read slot by slot and go stale as keys come and go. So a chart serves for a while, some tenth
 //! of the keys it knows of, and is then drawn anew. That costs a few nanoseconds for each key that it serves for, and
-//! at most a lock for each slot that has any. A chart belongs to one thread. Threads share their slot weights, which take up to
-//! 256 KiB per database.
+//! at most a lock for each slot that has any. A chart belongs to one thread. Threads share their slot weights, which take 16 bytes
+//! for each database in each slot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -18,7 +18,7 @@ use crate::base::rng::Rng;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::mark::{OnBusy, Respect};
-use crate::store::slot::{Gate, Place, SlotData};
+use crate::store::slot::{Gate, Keys, Place, SlotData};
 use crate::store::standing::Queues;
 use crate::store::weights::Counts;
 
@@ -71,10 +71,11 @@ impl Chart {
     /// Locks a slot, unless it is busy.
     #[inline]
     pub(super) fn lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
-        match &self.in_use {
-            Some(in_use) => in_use.try_lock(engine, place),
-            None => engine.existing_slot(place)?.lock(OnBusy::Defer, Respect::Nobody),
-        }
+        let slot = engine.existing_slot(place)?;
+        let Some(in_use) = &self.in_use else { return slot.lock(OnBusy::Defer, Respect::Nobody) };
+        let mut data = in_use.try_lock(slot.cell)?;
+        data.select(engine.shared(), place);
+        Some(data)
     }
 
     /// Makes the next draw use new counts. It waits for a thread that is counting, since these counts find no keys.
@@ -148,32 +149,34 @@ impl Chart {
         counts.shut = false;
         let mut skipped = 0;
         // Whoever is refused for want of keys that expire comes here each time: that must cost little.
-        let has_any =
-            |db: &usize| among == Among::All || engine.wheels(*db).is_some_and(|wheels| !wheels.is_empty());
-        let databases = engine.databases.used_from(self.db.unwrap_or(0)).map(|(db, _)| db);
-        for db in databases.take_while(|&db| self.db.is_none_or(|own| own == db)).filter(has_any) {
-            for place in engine.occupied(db, 0).map(|slot| Place { db, slot }) {
-                let Some(slot) = engine.existing_slot(place) else { continue };
-                let data = match &self.in_use {
-                    Some(in_use) => in_use.try_lock(engine, place),
-                    None if skipped == 0 => slot.lock(OnBusy::Defer, Respect::Nobody),
-                    // One command may hold thousands of slots.
-                    None => slot.lock(Duration::ZERO, Respect::ALL),
-                };
-                let Some(data) = data else {
-                    skipped += 1;
-                    counts.shut = true;
-                    continue;
-                };
+        let has_any = among == Among::All || !engine.wheels.is_empty();
+        for slot in engine.shared().occupancy.slots_from(self.db, 0).take_while(|_| has_any) {
+            let cell = engine.cell(slot);
+            let data = match &self.in_use {
+                Some(in_use) => in_use.try_lock(cell),
+                None if skipped == 0 => cell.lock(OnBusy::Defer, Respect::Nobody),
+                // One command may hold thousands of slots.
+                None => cell.lock(Duration::ZERO, Respect::ALL),
+            };
+            let Some(data) = data else {
+                skipped += 1;
+                counts.shut = true;
+                continue;
+            };
+            let mut add = |(db, keys): (usize, &Keys)| {
                 let own = match among {
-                    Among::All => data.len(),
-                    Among::Expiring => data.expiring(),
+                    Among::All => keys.len(),
+                    Among::Expiring => keys.expiring(),
                 };
-                match data.gate {
+                match data.gate() {
                     _ if own == 0 => {}
                     Gate::Shut => counts.shut = true,
-                    Gate::Open => counts.slots.push(place, own),
+                    Gate::Open => counts.slots.push(Place { db, slot }, own),
                 }
+            };
+            match self.db {
+                Some(db) => data.keys_of(db).into_iter().for_each(|keys| add((db, keys))),
+                None => data.all_keys().for_each(add),
             }
         }
         let keys = counts.slots.keys();

@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 use crate::engine::Engine;
 use crate::engine::locked::Guard;
 use crate::store::mark::{Backoff, Holder, Respect};
-use crate::store::slot::{Place, SlotData};
+use crate::store::slot::{SlotCell, SlotData};
 use crate::store::touched::HeldBack;
 
 /// A set of up to so many keys keeps its memory.
@@ -66,10 +66,10 @@ impl KeysInUse {
     }
 
     /// Locks a slot in which keys may be evicted. It never waits, because the thread may hold any other lock.
-    pub(super) fn try_lock<'e>(&self, engine: &'e Engine, place: Place) -> Option<Guard<'e>> {
+    pub(super) fn try_lock<'e>(&self, cell: &'e SlotCell) -> Option<Guard<'e>> {
         if self.has_all {
             return None;
         }
-        engine.existing_slot(place)?.lock(Duration::ZERO, Respect::AllBut(self.holder, Backoff::NONE))
+        cell.lock(Duration::ZERO, Respect::AllBut(self.holder, Backoff::NONE))
     }
 }

@@ -94,7 +94,7 @@ impl Draw {
             }
             may_go
         };
-        match slot.gate {
+        match slot.gate() {
             Gate::Shut => {}
             Gate::Open if among == Among::Expiring && slot.expiring() == 0 => {}
             Gate::Open if self.is_independent => slot.random(self.dice, may_go).into_iter().for_each(visit),
@@ -163,7 +163,7 @@ impl Engine {
                 key = Some(Key::from_slice(entry.key()));
             }
         });
-        key.filter(|key| slot.gate == Gate::Open && !chart.spares(self, &slot, key, candidate.hash))
+        key.filter(|key| slot.gate() == Gate::Open && !chart.spares(self, &slot, key, candidate.hash))
     }
 
     /// Replaces the chart's candidates.
@@ -240,9 +240,7 @@ impl Engine {
             self.prefetch_slot(place);
             draws.push(Draw { place, dice: rng.next_u64(), is_independent });
         }
-        let unlocked = || {
-            draws.iter().filter_map(|draw| Some((draw, self.databases.permanent_slot(draw.place)?.peek()?)))
-        };
+        let unlocked = || draws.iter().filter_map(|draw| Some((draw, self.slot(draw.place).peek()?)));
         if !is_independent {
             unlocked().for_each(|(draw, slot)| slot.prefetch_bucket(draw.dice));
         }

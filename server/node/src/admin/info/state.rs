@@ -215,7 +215,7 @@ pub(super) fn keyspace(page: &mut Page, source: &Source<'_>) {
             let (keys, expires, ttl) = (stats.keys, stats.expires, stats.avg_ttl);
             let mut line = format!("keys={keys},expires={expires},avg_ttl={ttl}");
             if has_subexpiry {
-                line += &format!(",subexpiry={}", source.report.expiring_hashes(db));
+                line += &format!(",subexpiry={}", stats.expiring_hashes);
             }
             page.field(&format!("db{db}"), line);
         }
