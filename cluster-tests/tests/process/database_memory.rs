@@ -184,16 +184,12 @@ fn contradictions_are_refused_by_name() {
 }
 
 #[test]
-fn reservations_beyond_memory_limit_warn_at_startup_and_cannot_grow() {
+fn reservations_cannot_grow_beyond_memory_limit() {
     simulate!();
     const EXCESS: &str = "exceeds 'memory-limit'";
-    let server =
-        Server::standalone(SERVER, &["--memory-limit", "1gb", "--database-reserved-memory", "0 2gb"]);
-    eventually("the node warns", || server.log().contains(EXCESS));
+    let server = Server::standalone(SERVER, &["--memory-limit", "1gb"]);
     let reserve = |sizes| server.connect().say(&format!("CONFIG SET database-reserved-memory '{sizes}'"));
-    server.ok("CONFIG SET maxmemory-samples 7");
-    assert!(reserve("0 3gb").contains(EXCESS));
-    assert_eq!(reserve("0 2gb"), "+OK");
+    assert!(reserve("0 2gb").contains(EXCESS));
     assert_eq!(reserve("0 600mb"), "+OK");
     assert!(reserve("0 600mb 1 50%").contains(EXCESS));
     server.refuses("CONFIG SET memory-limit 500mb", EXCESS);

@@ -257,10 +257,10 @@ impl Config {
         Ok(())
     }
 
-    /// Refuses a client's change that takes the reservations further beyond `memory-limit`.
+    /// Refuses a client's change that takes the options further beyond `memory-limit`.
     ///
     /// [`Self::set`] reports all other errors. It omits this check, because it also applies what a cluster has stored.
-    pub fn check_reservations(&self, pairs: &[(String, String)]) -> Result<(), SetError> {
+    pub fn check_memory_fit(&self, pairs: &[(String, String)]) -> Result<(), SetError> {
         let mut changed = self.values.lock().clone();
         for (name, value) in pairs {
             if OptionSpec::find(name).is_none_or(|option| changed.set(option, value).is_err()) {
@@ -269,9 +269,9 @@ impl Config {
         }
         let mut settings = Settings::unchecked(&changed);
         if settings.resolve_memory().is_ok()
-            && let Some(reason) = settings.reservation_warning()
-            && settings.excess_reserved() > self.settings().excess_reserved()
-            && let Some((name, _)) = pairs.first()
+            && let Some((excess, reason)) = settings.memory_shortfall()
+            && self.settings().memory_shortfall().is_none_or(|(before, _)| excess > before)
+            && let Some((name, _)) = pairs.iter().find(|(name, _)| reason.contains(name)).or(pairs.first())
         {
             return Err(SetError::Refused { name: name.clone(), reason });
         }

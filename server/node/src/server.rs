@@ -57,6 +57,9 @@ use crate::transport::unix::UnixSocket;
 /// The node could not start. `Display` is one line.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
+    /// The options do not fit `memory-limit`.
+    #[error("{0}; lower these options, or raise 'memory-limit'")]
+    Memory(String),
     /// It cannot listen there.
     #[error(
         "option '{option}': cannot listen on {address}: {source}; free the port, or choose another \
@@ -134,6 +137,9 @@ impl Prepared {
         }
         data::check_writable(&settings)?;
         huge_pages::set(settings.disable_thp);
+        if let Some((_, reason)) = settings.memory_shortfall() {
+            return Err(StartError::Memory(reason));
+        }
         let tls = Arc::new(Tls::default());
         tls.install(tls::Context::load(&settings.tls).map_err(StartError::Tls)?);
         let unix = listen_unix(&settings)?;
@@ -431,9 +437,6 @@ fn announce(config: &Config) {
             "Memcached clients expect a full cache to evict, but this node would refuse their writes; set \
              preset cache or maxmemory-policy, with a memory limit"
         );
-    }
-    if let Some(problem) = settings.reservation_warning() {
-        tracing::warn!(%problem, "The node cannot keep its reservations; lower them, or raise memory-limit");
     }
     let user = &settings.memcached.user;
     if !user.is_empty()

@@ -25,6 +25,10 @@ const MEMORY: Kind = Kind::PerDatabase(&Kind::MemoryOrPercent);
 /// How many keys are counted at once when accounting is turned on. The node counts the rest in the background.
 const FIRST_COUNT: usize = 100_000;
 
+/// What a node takes before its first key. A database takes twice as much once any has rules.
+const FIXED_BYTES: u64 = 10 << 20;
+const BYTES_PER_DATABASE: u64 = 120;
+
 settings! {
     /// The rules of all databases.
     #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,22 +111,35 @@ impl Settings {
         for db in 0..engine.databases() {
             let rules = self.memory.databases.get(db).unwrap_or(&self.memory.default);
             engine.track_uses(db, self.uses(&rules.policy));
+            engine.compress_apart(db, rules.is_named);
         }
         engine.set_compression(self.value_compression);
         engine.set_accounting(!self.memory.databases.is_empty());
         engine.count_memory(FIRST_COUNT);
     }
 
-    /// Says so if the reservations exceed `memory-limit`. Release 0.1.4 accepted that, so it does not prevent a start.
-    pub fn reservation_warning(&self) -> Option<String> {
-        let excess = self.excess_reserved();
-        (excess > 0).then(|| {
-            format!("the sum of 'database-reserved-memory' exceeds 'memory-limit' by {excess} bytes")
-        })
-    }
-
-    pub(crate) fn excess_reserved(&self) -> u64 {
-        self.process_limit().map_or(0, |limit| self.memory.reserved.saturating_sub(limit))
+    /// By how many bytes the options exceed `memory-limit`, and the figures. `None` if they fit.
+    pub fn memory_shortfall(&self) -> Option<(u64, String)> {
+        let limit = self.process_limit()?;
+        let reserved = self.memory.reserved;
+        if reserved > limit {
+            let reason = format!(
+                "the sum of 'database-reserved-memory' exceeds 'memory-limit' by {} bytes",
+                reserved - limit
+            );
+            return Some((reserved - limit, reason));
+        }
+        let per_database =
+            if self.memory.databases.is_empty() { BYTES_PER_DATABASE } else { 2 * BYTES_PER_DATABASE };
+        let databases = self.databases as u64 * per_database;
+        let backlog = if self.replication.has_default_backlog { 0 } else { self.replication.backlog };
+        let excess = (FIXED_BYTES + databases).saturating_add(backlog).checked_sub(limit)?;
+        let reason = format!(
+            "'memory-limit' is {limit} bytes, which leaves nothing for data: {} databases take {databases}, \
+             'repl-backlog-size' takes {backlog}, and fixed tables and margins take {FIXED_BYTES}",
+            self.databases
+        );
+        Some((excess + 1, reason))
     }
 
     /// `memory-limit` in bytes, as it is now.

@@ -79,7 +79,7 @@ pub(super) fn set(call: Call<'_>, reply: &mut ReplyWriter<'_>) -> Flow {
     let set = |()| {
         call.node.config.set(&pairs, protected, |old, new| prepare(call.node, &pairs, old, new, tls_option))
     };
-    match call.node.config.check_reservations(&pairs).and_then(set) {
+    match call.node.config.check_memory_fit(&pairs).and_then(set) {
         Ok(()) => {
             apply(call.node);
             let is_set =

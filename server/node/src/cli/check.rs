@@ -49,7 +49,6 @@ pub(super) fn run(Command::Check { file, json, redis_server, options }: &Command
         }
         warnings = config.without_effect().into_iter().map(no_effect).collect();
         warnings.extend(config.warnings());
-        warnings.extend(config.settings().reservation_warning());
         errors.extend(startup_errors(&config.settings(), &mut warnings));
     }
     let text = if *json {
@@ -74,6 +73,7 @@ fn no_effect(option: &str) -> String {
 fn startup_errors(settings: &Settings, warnings: &mut Vec<String>) -> Vec<String> {
     let of = |option: &str, error: &dyn Display| format!("option '{option}': {error}");
     let mut errors = port_conflicts(settings);
+    errors.extend(settings.memory_shortfall().map(|(_, reason)| reason));
     match tls::Context::load(&settings.tls) {
         Ok(context) => {
             let found = context.into_iter().flat_map(|context| context.warnings);
