@@ -167,6 +167,13 @@ impl EffectLog {
         self.note(&ring);
     }
 
+    /// See [`Ring::release_long`].
+    pub(crate) fn release_long(&self, needed: u64, history: usize) {
+        let mut ring = self.ring.lock();
+        ring.release_long(needed, history);
+        self.note(&ring);
+    }
+
     /// Has a replica's default backlog give way to so many bytes from its primary. The replica can free nothing else.
     pub(crate) fn shrink_for(&self, bytes: usize) {
         if bytes as u64 > BUDGET.available() && BUDGET.is_above_limit(0, bytes as u64) {

@@ -45,6 +45,8 @@ impl Core {
                 return;
             }
             unneeded = unneeded.min(self.effects.log.start_of_last(kept));
+        } else {
+            self.effects.log.release_long(self.retention.needed(), size.history);
         }
         self.effects.log.release_before(ReplicationOffset(unneeded));
     }

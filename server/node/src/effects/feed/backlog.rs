@@ -117,9 +117,10 @@ impl Backlog {
         self.ring.as_ref().map(|ring| ring.start()..ring.end)
     }
 
-    pub(super) fn release_before(&mut self, offset: u64) {
+    pub(super) fn release(&mut self, unneeded: u64, needed: u64, history: usize) {
         if let Some(ring) = &mut self.ring {
-            ring.release_before(offset);
+            ring.release_long(needed, history);
+            ring.release_before(unneeded);
         }
     }
 

@@ -52,7 +52,7 @@ impl Feed {
             if stream.retention.has_lost_absent() { present } else { stream.expected.max(present) };
         let consumers = Consumers { oldest, are_all_present: present >= stream.expected, unseen_lag: 0 };
         let unneeded = stream.retention.update(clock::now(), consumers, span, size);
-        stream.backlog.release_before(unneeded);
+        stream.backlog.release(unneeded, stream.retention.needed(), size.history);
     }
 
     /// Frees a primary's backlog after `ttl` seconds without replicas, unless that is 0. To be called each second.

@@ -44,6 +44,7 @@ pub(crate) struct Retention {
     delayed: [u64; 2],
     noted_at: u64,
     updated_at: u64,
+    needed: u64,
 }
 
 impl Retention {
@@ -78,7 +79,13 @@ impl Retention {
         }
         let delayed_max = consumers.unseen_lag.min(DELAYED_MAX).saturating_sub(size.history as u64);
         needed = self.delayed[0].clamp(needed.saturating_sub(delayed_max), needed);
-        if size.history >= size.most { 0 } else { needed.saturating_sub(size.history as u64) }
+        self.needed = if size.history >= size.most { 0 } else { needed };
+        self.needed.saturating_sub(size.history as u64)
+    }
+
+    /// That offset without the history, as of the last update.
+    pub(crate) fn needed(&self) -> u64 {
+        self.needed
     }
 
     /// Whether the absent consumers are no longer waited for.

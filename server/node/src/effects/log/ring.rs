@@ -6,7 +6,7 @@
 //! A long record has a chunk of its own, in the memory in which it came: nobody who appends or reads waits while it is copied. The
 //! longest one takes nobody's place, or whoever is a moment behind would have to begin anew for it.
 //!
-//! Invariants: the newest record is always there, however long it is; there are no more bytes than are to be kept, the longest record
+//! Invariants: the newest record is there, however long it is, until all consumers have it; there are no more bytes than are to be kept, the longest record
 //! not counted. Pinned records stay beyond that, up to the budget's bound for them.
 
 use std::collections::VecDeque;
@@ -237,6 +237,15 @@ impl Ring {
         }
     }
 
+    /// Frees the longest record if no consumer needs it, and it exceeds the whole `history`. A cache would evict keys to keep it.
+    pub(crate) fn release_long(&mut self, needed: u64, history: usize) {
+        let end = self.longest.0 + self.longest.1 as u64;
+        if self.longest.1 > history && end <= needed.min(self.pinned.unwrap_or(u64::MAX)) {
+            let enough = self.start() + FREE_MAX;
+            while self.start() < enough && self.oldest_ends_by(end) && self.pop_oldest() {}
+        }
+    }
+
     fn free_before(&mut self, offset: u64) {
         let enough = self.start() + FREE_MAX;
         while self.start() < enough && self.oldest_ends_by(offset) && self.drop_oldest() {}
@@ -255,9 +264,10 @@ impl Ring {
     /// Returns false if only the newest record's chunk is left.
     fn drop_oldest(&mut self) -> bool {
         // The newest record is in the last chunk if it is not behind it.
-        if self.chunks.len() <= usize::from(self.newest.is_empty()) {
-            return false;
-        }
+        self.chunks.len() > usize::from(self.newest.is_empty()) && self.pop_oldest()
+    }
+
+    fn pop_oldest(&mut self) -> bool {
         let Some(Chunk { start, mut bytes, room }) = self.chunks.pop_front() else { return false };
         self.held -= bytes.len();
         self.sealed -= room;
@@ -415,6 +425,19 @@ mod tests {
             ring.release_before(ring.end - CHUNK as u64);
         }
         assert_eq!(ring.start(), ring.end - CHUNK as u64);
+    }
+
+    #[test]
+    fn a_record_beyond_the_history_goes_once_it_is_acknowledged() {
+        let mut ring = Ring { capacity: 64 * CHUNK, ..Ring::default() };
+        ring.add(&[0; 10]);
+        ring.add_long(vec![0; 4 * LONG].into(), 4 * LONG);
+        ring.release_long(ring.end - 1, LONG);
+        ring.release_long(ring.end, 4 * LONG);
+        assert_eq!(ring.start(), 0);
+        ring.release_long(ring.end, LONG);
+        assert!(ring.start() == ring.end && ring.memory() < LONG);
+        assert_eq!(ring.read(ReplicationOffset(ring.end)), Found::End);
     }
 
     #[test]
