@@ -7,7 +7,7 @@
 
 use nuthatch_fuzz::fuzz_target;
 use nuthatch_proto::resp::args::Span;
-use nuthatch_proto::resp::{Args, Decoded, Decoder, Limits, ProtocolError};
+use nuthatch_proto::resp::{Args, Decoded, Decoder, Limits, ProtocolError, Skipper};
 
 type Requests = Vec<Option<Vec<Vec<u8>>>>;
 
@@ -22,6 +22,16 @@ fuzz_target!(|data: &[u8]| {
     let at_once = decoded(stream, &[stream.len().max(1)], &[0], &limits);
     let in_pieces = decoded(stream, &pieces, &[usize::from(choice & 3), 0, 5], &limits);
     assert_eq!(at_once, in_pieces);
+    // Skipping a request ends where decoding it does.
+    if let Ok(Some(skipped)) = Skipper::default().skip(stream)
+        && let Ok(Decoded::Request { end }) =
+            Decoder::default().decode(&mut stream.to_vec(), 0, &limits, &mut Vec::new())
+    {
+        assert_eq!(skipped, end);
+    }
+    if let Some((start, _)) = Skipper::of_last(stream) {
+        assert_eq!(Skipper::default().skip(&stream[start..]), Ok(None));
+    }
 });
 
 /// Everything the stream holds, delivered in pieces of those sizes, in a buffer that begins with other bytes.

@@ -12,7 +12,7 @@ pub mod number;
 pub mod request;
 
 pub use args::{Args, Span};
-pub use decode::{Decoded, Decoder, Head, Limits, ProtocolError};
+pub use decode::{Decoded, Decoder, Head, Limits, ProtocolError, Skipper};
 pub use encode::{Mark, Protocol, ReplyWriter};
 pub use frame::{Frame, FrameDecoder, FrameError, FrameLimits};
 pub use loan::{Attachment, Attachments, Loan};

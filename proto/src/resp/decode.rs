@@ -18,10 +18,12 @@
 mod head;
 mod inline;
 mod limits;
+mod skip;
 mod whole;
 
 pub use head::Head;
 pub use limits::{Limits, ProtocolError};
+pub use skip::Skipper;
 use whole::{Progress, whole};
 
 use super::args::Span;
@@ -141,6 +143,12 @@ impl Decoder {
     pub fn pending_argument(&self) -> Option<std::ops::Range<usize>> {
         let len = usize::try_from(self.bulk?).ok()?;
         Some(self.read..self.read.checked_add(len)?)
+    }
+
+    /// The name of the command that is still arriving, given the bytes of its request so far.
+    pub fn pending_name<'a>(&self, request: &'a [u8]) -> Option<&'a [u8]> {
+        let name = self.spans.first()?;
+        request.get(name.start as usize..)?.get(..name.len as usize)
     }
 
     /// Forgets a request that was begun.

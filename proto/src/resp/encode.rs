@@ -22,6 +22,9 @@ pub const REPLY_TOO_LARGE: &str =
 /// The longest header: a type, a signed 64-bit number and a line end.
 const HEADER_MAX: usize = 23;
 
+/// What a short bulk string has beside its bytes.
+const SHORT_FRAME: usize = 7;
+
 /// Taking back more than this frees its memory at once.
 const SHRINK_FROM: usize = 1 << 20;
 
@@ -58,6 +61,8 @@ pub struct ReplyWriter<'a> {
     failed: bool,
     /// What `memory` answered then, if it refused.
     shortage: Option<usize>,
+    /// About how many bytes were left out since.
+    dropped: usize,
     /// The last error, and where its text lies.
     error: Option<(ErrorKind, Range<usize>)>,
     attaches: bool,
@@ -77,6 +82,7 @@ impl<'a> ReplyWriter<'a> {
             purpose: Purpose::WriteReply,
             failed: false,
             shortage: None,
+            dropped: 0,
             error: None,
             attaches: false,
             attachments: Attachments::default(),
@@ -152,6 +158,7 @@ impl<'a> ReplyWriter<'a> {
         };
         if self.is_cut() {
             self.failed = true;
+            self.note_dropped(more);
             return false;
         }
         let len = self.out.len();
@@ -160,7 +167,21 @@ impl<'a> ReplyWriter<'a> {
         let new = (capacity + step).min(self.most).max(len + more);
         self.shortage = memory.reserve(new - capacity, self.purpose).err();
         self.failed = self.shortage.is_some() || self.out.try_reserve_exact(new - len).is_err();
+        if self.failed {
+            self.dropped = more;
+        }
         !self.failed
+    }
+
+    /// For a command that stops early because the reply [is cut](Self::is_cut): about how much more it would have written.
+    #[cold]
+    pub fn note_dropped(&mut self, bytes: usize) {
+        self.dropped = self.dropped.saturating_add(bytes);
+    }
+
+    /// About how long a reply that is cut would have been since the mark. It tells how much memory a second attempt needs.
+    pub fn whole_len(&self, mark: Mark) -> usize {
+        self.since(mark).len().saturating_add(self.dropped)
     }
 
     /// The protocol it writes.
@@ -252,7 +273,10 @@ impl<'a> ReplyWriter<'a> {
             self.out.shrink_to_fit();
         }
         self.failed = mark.failed;
-        self.shortage.take_if(|_| !mark.failed);
+        if !mark.failed {
+            self.shortage = None;
+            self.dropped = 0;
+        }
         self.error.take_if(|(_, text)| text.start > mark.at);
     }
 
@@ -356,7 +380,10 @@ impl<'a> ReplyWriter<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if self.is_cut() || !self.reserve(HEADER_MAX + bytes.len() + 2) {
+        if self.is_cut() {
+            return self.note_dropped(SHORT_FRAME + bytes.len());
+        }
+        if !self.reserve(HEADER_MAX + bytes.len() + 2) {
             return;
         }
         self.header(b'$', i64::try_from(bytes.len()).unwrap_or(i64::MAX));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::controller::{Admission, Controller, DataState, Event, ProcessState, Report, Usage};
-use crate::limits::{Limits, MIB, RESERVED_FROM, Share, UNLIMITED, scaled};
+use crate::limits::{Limits, MIB, RESERVED_FROM, STALL_TIMEOUT, Share, UNLIMITED, scaled};
 use crate::reservation::{Load, Reservations};
 
 /// The least history that the default backlog keeps in a large node.
@@ -56,9 +56,10 @@ pub enum Account {
     /// Lua heaps and cached EVAL texts.
     Scripts,
     Buffers,
-    /// The parts of the buffers that no reservation covers: messages for clients, and their channels and watched or awaited keys.
+    /// The parts of the buffers that no reservation covers: messages for clients, their watched or awaited keys, and their channels.
     Pushes,
     Registrations,
+    Subscriptions,
     /// How far arriving slots may take the data over its limit. They are dropped for that, and no other key is.
     Arriving,
 }
@@ -122,6 +123,8 @@ pub struct Budget<P> {
     pub(crate) promising: Mutex<()>,
     /// The largest recent demand of a replica, and when it ends.
     replica_demand: (Published, Mutex<Duration>),
+    /// Until when, in milliseconds, subscribers may still be reading what a blocked thread's evictions have queued. 0 afterwards.
+    burst_until: Published,
     /// The last measurement.
     resident: Published,
     /// The data was above its limit, and no key was left to evict.
@@ -150,6 +153,7 @@ impl<P: Process> Budget<P> {
             reservations: Reservations::new(),
             promising: Mutex::new(()),
             replica_demand: (Published::new(0), Mutex::new(Duration::ZERO)),
+            burst_until: Published::new(0),
             resident: Published::new(0),
             has_nothing_to_evict: AtomicBool::new(false),
             may_evict_once: AtomicBool::new(false),
@@ -185,6 +189,9 @@ impl<P: Process> Budget<P> {
     /// Has the controller take a step. Returns the state whose work is due.
     pub fn step(&self, report: &Report, event: Event) -> ProcessState {
         self.note_replica_demand(0, report.now);
+        if u128::from(self.burst_until.get()) < report.now.as_millis() {
+            self.burst_until.set(0);
+        }
         let committed = self.process.committed();
         let usage = Usage {
             allocated: self.process.allocated(),
@@ -429,7 +436,33 @@ impl<P: Process> Budget<P> {
     /// By how much pushes and registrations exceed their share.
     #[inline]
     pub fn excess_of_queues(&self) -> u64 {
-        self.excess(self.get(Account::Pushes) + self.get(Account::Registrations), self.share_of_queues())
+        let mut share = self.share_of_queues();
+        if self.is_burst() {
+            share = share
+                .max((self.share(Share::Buffers) as u64).saturating_sub(self.get(Account::Subscriptions)));
+        }
+        self.excess(self.get(Account::Pushes) + self.get(Account::Registrations), share)
+    }
+
+    /// A thread evicts in the middle of a request. Its subscribers get the events only afterwards, however promptly they read.
+    pub fn note_burst(&self, now: Duration) {
+        self.burst_until.set((now + STALL_TIMEOUT).as_millis() as u64);
+    }
+
+    #[inline]
+    pub fn is_burst(&self) -> bool {
+        self.burst_until.get() > 0
+    }
+
+    /// Whether subscriptions may take so many more bytes. A node that cannot evict shares its reserve between them and their messages.
+    pub fn admits_subscriptions(&self, more: u64) -> bool {
+        let share = if self.plan.reserve.get() > 0 {
+            self.share(Share::Clients) / 2
+        } else {
+            self.share(Share::Request)
+        };
+        self.get(Account::Subscriptions) + more <= share as u64
+            || self.buffers() + more + self.share(Share::Step) as u64 <= self.spare()
     }
 
     /// Whether messages pile up from a source that cannot slow down: a script, or eviction itself, whose events may exceed its keys.
@@ -441,7 +474,9 @@ impl<P: Process> Budget<P> {
         self.measure_if_due();
         let holds_up_writers =
             self.footprint() > self.plan.gate.get() && self.controller().closed_for > FLOOD_TIMEOUT;
-        holds_up_writers || self.resident.get() > self.plan.ceiling.get() || self.excess_of_queues() > least
+        (holds_up_writers && !self.is_burst())
+            || self.resident.get() > self.plan.ceiling.get()
+            || self.excess_of_queues() > least
     }
 
     /// Whether a queue whose writer cannot wait holds so much that it is dropped, even if it is a replica's.

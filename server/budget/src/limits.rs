@@ -48,15 +48,13 @@ pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The parts of a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// The most that a request may need, and still be sure to finish.
+    /// The most that a request or its reply may need, and still be sure to finish. Also all subscriptions together.
     Request,
     /// The most that is evicted for it. Estimates and spare capacity make that more than it needs.
     Estimate,
-    /// The same for the reply of a read.
-    Read,
     /// The buffers of all clients in a full node.
     Clients,
-    /// Their unread messages, channels, and watched or awaited keys.
+    /// Their unread messages, and watched or awaited keys.
     Queues,
     /// The keys that tracking clients have read.
     Tracking,
@@ -90,8 +88,6 @@ pub enum Share {
     Kernel,
     /// What the node keeps, whatever else runs in its container.
     Own,
-    /// The slots of later databases that outlast their keys.
-    PermanentSlots,
     /// The growth of all IO threads' caches of free blocks.
     ThreadCaches,
     /// The unsent bytes in one client's socket.
@@ -109,10 +105,9 @@ impl Share {
                 Self::Own => 4,
                 Self::Queues => 6,
                 Self::Clients | Self::DelayedHistory | Self::Scripts => 8,
-                Self::Read => 10,
                 Self::Tracking => 16,
                 Self::Lag => 20,
-                Self::SmallRequests | Self::BesideSlots | Self::Log | Self::PermanentSlots => 32,
+                Self::SmallRequests | Self::BesideSlots | Self::Log => 32,
                 Self::Overshoot | Self::Kernel => 64,
                 Self::Step => 96,
                 Self::History => 128,
@@ -126,6 +121,10 @@ impl Share {
 const _: () = assert!(
     Share::Estimate.of(MIB) + 2 * Share::Clients.of(MIB) < MIB,
     "the largest request fits beside the others"
+);
+const _: () = assert!(
+    Share::Request.of(MIB) + Share::Queues.of(MIB) <= Share::Buffers.of(MIB),
+    "a cache evicts for all subscriptions and messages"
 );
 
 /// A fixed size in a small node, where it is still at least `least`.

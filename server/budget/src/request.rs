@@ -79,6 +79,13 @@ struct CutReply {
     may_wait: bool,
 }
 
+/// A buffer doubles up to this size, and then grows by a quarter.
+const DOUBLES_UP_TO: usize = 4 * LARGE;
+
+fn with_spare_capacity(bytes: usize) -> usize {
+    bytes.saturating_add(bytes / 4).max(DOUBLES_UP_TO.min(bytes.saturating_mul(2)))
+}
+
 /// The reservation that a request waits for between two attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Demand {
@@ -303,7 +310,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
     }
 
     /// After an attempt that has failed for a shortage and changed nothing: whether the request waits for its [`Demand`] and runs again.
-    /// `cut_reply` is the length of the reply, if that is what could not grow.
+    /// `cut_reply` is the whole length of the reply, if that is what could not grow.
     pub fn plan_retry(&mut self, shortage: Shortage, cut_reply: Option<usize>, now: Duration) -> bool {
         self.shortage = None;
         let cut_reply = cut_reply.map(|len| CutReply { len, may_wait: !self.has_waited_enough(now) });
@@ -314,40 +321,41 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         true
     }
 
-    /// The whole need is still unknown, so the demand grows with each attempt. `None` if the request is too large.
+    /// The whole need may still be unknown, so the demand grows with each attempt. `None` if the request is too large.
     fn next_demand(&self, Shortage { needed }: Shortage, cut_reply: Option<CutReply>) -> Option<usize> {
         let budget = self.budget;
         // Otherwise the system lacks the memory, and nothing is evicted for that.
         budget.process_limit()?;
-        let read_max = budget.share(Share::Read);
-        let least = match self.demand {
-            // Replies of unknown size would each evict for an attempt beside the leader, so they wait for its place.
+        let bound = budget.share(Share::Request);
+        if cut_reply.is_some_and(|reply| reply.len > bound) {
+            return None;
+        }
+        // What exceeds the bound is then spare capacity, which `longest_reply` leaves out.
+        let cut_reply = cut_reply.filter(|_| needed <= with_spare_capacity(bound));
+        let needed = needed.max(cut_reply.map_or(0, |reply| with_spare_capacity(reply.len)));
+        let demand = match self.demand {
+            // Long replies would each evict for an attempt beside the leader, so they wait for its place.
             Demand::None if cut_reply.is_some() && needed > LARGE && budget.has_load(Load::Led) => {
-                needed.max(budget.share(Share::SmallRequests))
+                needed.max(budget.share(Share::SmallRequests)).min(bound)
             }
+            Demand::None | Demand::Asked(_) if cut_reply.is_some() => needed.min(bound),
             Demand::None | Demand::Asked(_) => needed,
-            // What exceeds the share is spare capacity, which `longest_reply` leaves out.
-            Demand::Granted(before)
-                if cut_reply.is_some_and(|reply| before < read_max || reply.may_wait)
-                    && needed <= read_max + read_max / 4 =>
-            {
-                needed.max(before + before / 4).min(read_max)
+            Demand::Granted(before) if cut_reply.is_some_and(|reply| before < bound || reply.may_wait) => {
+                needed.max(with_spare_capacity(before)).min(bound)
             }
-            Demand::Granted(before) => needed.max(before + before / 4),
+            Demand::Granted(before) => needed.max(with_spare_capacity(before)),
             Demand::Refused => return None,
         };
-        let is_too_large =
-            least > budget.share(Share::Estimate) || cut_reply.is_some_and(|reply| reply.len > read_max);
-        (!is_too_large).then(|| least.max(read_max.min(2 * least)))
+        (demand <= budget.share(Share::Estimate)).then_some(demand)
     }
 
-    /// The longest reply of a read in this attempt. A cache evicts no more than the share of reads for it.
+    /// The longest reply of a read in this attempt. A cache evicts no more than the share of a request for it.
     pub fn longest_reply(&self) -> usize {
         let Demand::Granted(bytes) = self.demand else { return usize::MAX };
-        let read_max = self.budget.share(Share::Read);
-        let is_bounded = (self.budget.share(Share::SmallRequests)..=read_max).contains(&bytes)
-            && self.budget.spare() < self.budget.share(Share::Request) as u64;
-        if is_bounded { read_max } else { usize::MAX }
+        let bound = self.budget.share(Share::Request);
+        let is_bounded = (self.budget.share(Share::SmallRequests)..=bound).contains(&bytes)
+            && self.budget.spare() < bound as u64;
+        if is_bounded { bound } else { usize::MAX }
     }
 
     pub fn demand(&self) -> Demand {

@@ -34,6 +34,26 @@ struct Heap {
     walk: Cell<u64>,
     steps: Cell<u32>,
     evicted: Cell<u64>,
+    tenants: Tenants,
+    /// The data that no eviction frees: stale hints of the time wheels, and the growth of values that are plain for now.
+    hints: Cell<u64>,
+    plain: Cell<u64>,
+}
+
+/// What writes add beside their values.
+#[derive(Debug, Default, Clone, Copy)]
+struct Tenants {
+    databases: u64,
+    /// How many TTLs each write renews.
+    renewals: u64,
+    compresses: bool,
+}
+
+impl Tenants {
+    /// Their lists of occupied slots.
+    fn bytes(self) -> u64 {
+        self.databases * 2300
+    }
 }
 
 impl Process for Heap {
@@ -73,9 +93,19 @@ fn random(seed: &mut u64, below: u64) -> u64 {
 
 impl Model {
     fn with_limit(process: u64, evicts: bool) -> Self {
-        let model = Self::new(Heap { fixed: Cell::new(18 * MIB), ..Heap::default() });
+        Self::with_tenants(process, evicts, Tenants::default())
+    }
+
+    fn with_tenants(process: u64, evicts: bool, tenants: Tenants) -> Self {
+        let model = Self::new(Heap { fixed: Cell::new(18 * MIB), tenants, ..Heap::default() });
         model.configure(Limits { process, evicts, ..Limits::NONE });
+        model.allocate(tenants.bytes());
         model
+    }
+
+    fn evictable(&self) -> u64 {
+        let heap = &self.process;
+        self.data() - heap.tenants.bytes() - heap.hints.get() - heap.plain.get()
     }
 
     fn full(process: u64, evicts: bool) -> Self {
@@ -107,7 +137,7 @@ impl Model {
 
     fn evict(&self, most: u64) {
         if self.limits().evicts {
-            let bytes = self.data().saturating_sub(self.data_limit(0)).min(most);
+            let bytes = self.data().saturating_sub(self.data_limit(0)).min(most).min(self.evictable());
             self.free(bytes, self.process.workload.get());
             self.process.evicted.update(|evicted| evicted + bytes);
         }
@@ -121,6 +151,11 @@ impl Model {
                 return Admission::Refuse;
             }
             self.allocate(WRITE);
+            let heap = &self.process;
+            heap.hints.update(|hints| hints + 8 * heap.tenants.renewals);
+            if heap.tenants.compresses {
+                heap.plain.update(|plain| plain + WRITE / 2);
+            }
         }
         admission
     }
@@ -129,6 +164,13 @@ impl Model {
     fn work(&self) {
         let heap = &self.process;
         self.evict(MIB);
+        // A rebuild of the wheels and a sweep each free their part at once, which leaves holes.
+        for (garbage, bound) in [(&heap.hints, self.data() / 16), (&heap.plain, self.limits().lowest() / 12)]
+        {
+            if garbage.get() > bound {
+                self.free(garbage.take(), Workload::ShiftingSizes);
+            }
+        }
         let before = self.process_state();
         heap.steps.update(|steps| steps + 1);
         heap.walk.update(|walk| walk.saturating_sub(1));
@@ -289,7 +331,7 @@ impl<'m> Read<'m> {
         let Err(shortage) = attempt.grow(&mut self.memory, self.size, OnShortage::Retry) else {
             return Admission::Run;
         };
-        let retries = self.memory.plan_retry(shortage, Some(attempt.growth as usize), now);
+        let retries = self.memory.plan_retry(shortage, Some(self.size as usize), now);
         if retries { Admission::Wait } else { Admission::Refuse }
     }
 }
@@ -307,7 +349,12 @@ fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
         let rng = &mut { seed };
         let limit = [96, 160, 512][random(rng, 3) as usize] * MIB;
         let evicts = seed % 4 > 0;
-        let model = Model::with_limit(limit, evicts);
+        let tenants = Tenants {
+            databases: [1, 16, 1000][random(rng, 3) as usize],
+            renewals: [0, 100, 2000][random(rng, 3) as usize],
+            compresses: random(rng, 2) == 0,
+        };
+        let model = Model::with_tenants(limit, evicts, tenants);
         let mut requests = Vec::new();
         let mut reads = Vec::new();
         let mut waited = 0;
@@ -317,13 +364,17 @@ fn the_process_stays_within_its_limit_and_a_cache_serves_every_request() {
                     .process
                     .workload
                     .set([Workload::Uniform, Workload::ShiftingSizes][random(rng, 2) as usize]);
-                model.free(model.data() * [0, 0, 0, 3][random(rng, 4) as usize] / 4, Workload::ShiftingSizes);
+                model.free(
+                    model.evictable() * [0, 0, 0, 3][random(rng, 4) as usize] / 4,
+                    Workload::ShiftingSizes,
+                );
                 for _ in 0..random(rng, 12) {
                     let most = if random(rng, 8) == 0 { limit / 3 } else { limit / 10 };
                     requests.push(Request::new(&model, 1 + random(rng, most)));
                 }
                 for _ in 0..random(rng, 4) {
-                    reads.push(Read::new(&model, 1 + random(rng, limit / 10)));
+                    let most = if random(rng, 8) == 0 { limit / 3 } else { limit / 10 };
+                    reads.push(Read::new(&model, 1 + random(rng, most)));
                 }
             }
             if evicts && step < 6000 && random(rng, 400) == 0 {
@@ -436,6 +487,40 @@ fn large_requests_take_turns_and_small_ones_pass_them() {
     requests.clear();
     requests.extend([25; 3].map(|size| Request::new(&model, size * MIB)));
     assert_eq!(run(&mut requests, 100), [Run, Run, Wait]);
+}
+
+#[test]
+fn a_read_evicts_about_its_length_and_one_beyond_the_bound_nothing() {
+    for (size, outcome, evicted) in
+        [(12, Admission::Run, 0..=15), (80, Admission::Run, 70..=86), (90, Admission::Refuse, 0..=0)]
+    {
+        let model = Model::full(256 * MIB, true);
+        model.settle();
+        let before = model.process.evicted.get();
+        let mut read = Read::new(&model, size * MIB);
+        let mut admissions = std::iter::repeat_with(|| {
+            model.work();
+            read.advance()
+        });
+        assert_eq!(admissions.find(|&admission| admission != Admission::Wait), Some(outcome));
+        let found = (model.process.evicted.get() - before) / MIB;
+        assert!(evicted.contains(&found), "{found} MiB for {size}");
+    }
+}
+
+#[test]
+fn subscriptions_have_a_bound_and_messages_a_higher_one_after_a_burst() {
+    let model = Model::full(240 * MIB, true);
+    assert_eq!([80, 81].map(|size| model.admits_subscriptions(size * MIB)), [true, false]);
+    model.set(Account::Pushes, 70 * MIB);
+    model.set(Account::Buffers, 70 * MIB);
+    model.note_burst(model.now());
+    assert!(model.excess_of_queues() == 0 && model.has_many_pushes());
+    model.free(5 * MIB, Workload::Uniform);
+    for _ in 0..310 {
+        model.work();
+    }
+    assert!(model.excess_of_queues() > 0);
 }
 
 #[test]

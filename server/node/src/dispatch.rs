@@ -65,10 +65,11 @@ pub(crate) mod resume;
 mod tests;
 
 pub(crate) use self::admit::freshness;
-pub(crate) use self::admit::memory::logged_copies;
+pub(crate) use self::admit::memory::copies_of;
 pub(crate) use self::batch::Batch;
 pub(crate) use self::deferred::Deferred;
 pub(crate) use self::migrate::migrate;
 pub(crate) use self::pipeline::Turn;
+pub(crate) use self::resolve::TOO_LARGE;
 pub(crate) use self::wait::wait_for_scripts;
 pub(crate) use self::window::Window;

@@ -198,8 +198,8 @@ pub(super) struct Account {
     sizes: [usize; Buffer::Translation as usize + 1],
     charged: usize,
     exempt: Exempt,
-    /// Its part of the accounts for pushes and registrations. A replica's queue has a share of its own.
-    shares: Option<[usize; 2]>,
+    /// Its part of the accounts for pushes, registrations and subscriptions. A replica's queue has a share of its own.
+    shares: Option<[usize; 3]>,
 }
 
 impl Account {
@@ -209,7 +209,7 @@ impl Account {
             sizes: [0; Buffer::Translation as usize + 1],
             charged: 0,
             exempt: Exempt::default(),
-            shares: Some([0; 2]),
+            shares: Some([0; 3]),
         }
     }
 
@@ -226,18 +226,23 @@ impl Account {
     }
 
     fn registrations(&self) -> usize {
-        self.get(Buffer::Watched) + self.get(Buffer::AwaitedKeys) + self.get(Buffer::Subscriptions)
+        self.get(Buffer::Watched) + self.get(Buffer::AwaitedKeys)
     }
 
     pub(super) fn exclude_from_shares(&mut self) {
-        self.publish_shares([0; 2]);
+        self.publish_shares([0; 3]);
         self.shares = None;
     }
 
-    fn publish_shares(&mut self, new: [usize; 2]) {
+    fn publish_shares(&mut self, new: [usize; 3]) {
         let Some(old) = self.shares.as_mut().filter(|old| **old != new) else { return };
-        BUDGET.replace(Total::Pushes, old[0] as u64, new[0] as u64);
-        BUDGET.replace(Total::Registrations, old[1] as u64, new[1] as u64);
+        for (index, total) in
+            [Total::Pushes, Total::Registrations, Total::Subscriptions].into_iter().enumerate()
+        {
+            if old[index] != new[index] {
+                BUDGET.replace(total, old[index] as u64, new[index] as u64);
+            }
+        }
         *old = new;
     }
 
@@ -252,7 +257,8 @@ impl Account {
         }
         self.exempt.resize(charged.saturating_sub(self.borrowed()) + self.get(Buffer::InputSpare));
         self.publish_shares(
-            [self.get(Buffer::Pushes), self.registrations()].map(|bytes| bytes / STEP * STEP),
+            [self.get(Buffer::Pushes), self.registrations(), self.get(Buffer::Subscriptions)]
+                .map(|bytes| bytes / STEP * STEP),
         );
     }
 }

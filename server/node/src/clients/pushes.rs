@@ -90,6 +90,8 @@ pub(crate) enum Take<'a> {
 #[derive(Debug)]
 enum Chunk {
     Own(Vec<u8>),
+    /// Such bytes, compressed, and their length.
+    Packed(Box<[u8]>, usize),
     /// With the first byte that it has in this client's protocol.
     Shared(Arc<Message>, u8),
 }
@@ -149,6 +151,20 @@ impl Chain {
         self.closed.push_back(Chunk::Own(chunk));
     }
 
+    /// Compresses the chunk that was closed last. Keyspace events shrink to a small part, and would otherwise take nearly as much
+    /// memory as the evictions that they tell of have freed.
+    pub(super) fn pack(&mut self) {
+        if self.open.is_empty()
+            && let Some(last) = self.closed.back_mut()
+            && let Chunk::Own(bytes) = last
+            && bytes.len() < 2 * CHUNK_LEN
+        {
+            let packed = Box::<[u8]>::from(&*lz4_flex::block::compress(bytes));
+            self.len.own = self.len.own - bytes.len() + packed.len();
+            *last = Chunk::Packed(packed, bytes.len());
+        }
+    }
+
     /// Moves bytes to the end of `out`.
     fn take(&mut self, out: &mut Vec<u8>, take: Take<'_>) {
         let (most, mut attachments) = match take {
@@ -181,6 +197,14 @@ impl Chain {
                 } else {
                     out.extend_from_slice(&chunk);
                 }
+                Some(len)
+            }
+            Chunk::Packed(packed, len) => {
+                self.len.own -= packed.len();
+                let begin = out.len();
+                out.resize(begin + len, 0);
+                lz4_flex::block::decompress_into(&packed, &mut out[begin..])
+                    .expect("this queue has packed it");
                 Some(len)
             }
             Chunk::Shared(message, first) => {
@@ -277,6 +301,22 @@ mod tests {
             pieces += 1;
         }
         assert_eq!((pieces, taken == all, pushes.queue.lock().len()), (11, true, 0));
+    }
+
+    #[test]
+    fn packed_events_take_little_and_read_the_same() {
+        let mut chain = Chain::default();
+        let event =
+            |number| format!("*3\r\n$7\r\nmessage\r\n$22\r\n__keyevent@0__:evicted\r\n$8\r\n{number:08}\r\n");
+        for number in 0..10_000 {
+            chain.append(|out| out.extend(event(number).bytes()));
+            chain.pack();
+        }
+        let all = String::from_iter((0..10_000).map(event));
+        assert!(chain.len() < all.len() / 5, "{}", chain.len());
+        let mut out = Vec::new();
+        chain.take(&mut out, Take::All);
+        assert!(out == all.as_bytes() && chain.len() == 0);
     }
 
     #[test]

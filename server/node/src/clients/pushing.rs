@@ -89,6 +89,9 @@ impl Client {
             |queue| {
                 if !self.is_killed() {
                     append(queue);
+                    if queue.len() > SHORT_REPLY && BUDGET.is_burst() && !self.is_follower() {
+                        queue.pack();
+                    }
                     before = self.signals.fetch_or(PUSHED, Ordering::Release);
                 }
             },

@@ -102,6 +102,10 @@ impl Client {
         must_wait
     }
 
+    pub(crate) fn is_waiting_for_memory(&self) -> bool {
+        self.reserved.request.lock().as_ref().is_some_and(|request| request.is_waiting)
+    }
+
     /// Whether its request waits for other requests, and not yet for memory.
     pub(crate) fn is_queued_for_memory(&self) -> bool {
         self.reserved.request.lock().as_ref().is_some_and(|request| request.reservation.is_queued())
@@ -167,12 +171,10 @@ impl Client {
         let has_output = account.get(Buffer::Output) > 0;
         let has_pushes = account.get(Buffer::Pushes) > 0;
         drop(account);
-        let waits_for_memory =
-            self.reserved.request.lock().as_ref().is_some_and(|request| request.is_waiting);
         let waits_for_node = self.is_held.load(Ordering::Acquire)
             || (!has_output && (has_pushes || self.waits.load(Ordering::Acquire)));
         let timeout = STALL_TIMEOUT * if self.forwarded.is_some() { FORWARDED_STALL_FACTOR } else { 1 };
-        !waits_for_memory
+        !self.is_waiting_for_memory()
             && !waits_for_node
             && u128::from(now.0.saturating_sub(self.last_active().0)) >= timeout.as_millis()
     }

@@ -82,7 +82,7 @@ fn from_client(
     command: Command<'_>,
 ) -> Result<Option<Flow>, Objection> {
     let (Command { spec, args, .. }, node) = (command, &*env.thread.node);
-    if !memory::reserve(env, session, command).map_err(Objection::Local)? {
+    if !memory::reserve(env, session, side, command).map_err(Objection::Local)? {
         session.last_command = counters::place(spec);
         return Ok(Some(session.retry(Condition::Memory)));
     }
@@ -214,7 +214,9 @@ fn from_script(
     }
     let full = match target {
         Some(db) if db != rules.db && has_rules => eviction::check_room(&env.thread.node, side, db).err(),
-        Some(_) | None => rules.full.filter(|_| flags.contains(Flags::DENYOOM)),
+        Some(_) | None => {
+            rules.full.filter(|_| eviction::adds_data(&env.thread.node, session.db, spec, args))
+        }
     };
     full.filter(|_| !rules.allows_oom).map_or(Ok(()), Err)?;
     rules.written_db.set(written_db);
@@ -236,10 +238,7 @@ pub(super) fn check_limits(
     command: Command<'_>,
 ) -> Result<(), Refusal> {
     let (spec, queue) = (command.spec, session.multi.queue.as_deref());
-    let flags = match (spec.handler, queue) {
-        (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
-        _ => spec.flags,
-    };
+    let flags = eviction::effective_flags(&env.thread.node, session, spec, command.args);
     let db = session.db;
     match side.has_database_rules() {
         false if flags.contains(Flags::DENYOOM) => eviction::make_room(env, session, side, db, command.args),

@@ -20,7 +20,7 @@ use std::mem;
 
 use nuthatch_budget::Admission;
 use nuthatch_engine::{Chart, Demand, Engine, Evicted, Eviction};
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand};
+use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, TransactionCommand};
 use nuthatch_proto::ids::Timestamp;
 use nuthatch_proto::resp::Args;
 use nuthatch_proto::resp::number::parse_integer;
@@ -147,8 +147,8 @@ pub(super) fn must_wait(thread: &Thread, side: &EngineSide, db: usize, args: Arg
     let is_node_short = memory::is_over_limit(&side.settings) || side.takes_reserved(engine, db);
     let is_compressing = is_node_short && can_compress(engine, None, args)
         || side.is_above_limit(engine, db) && can_compress(engine, Some(db), args);
-    is_compressing
-        && BUDGET.data_state().admit(BUDGET.data(), thread.memory.request().has_waited()) == Admission::Wait
+    let admission = || BUDGET.data_state().admit(BUDGET.data(), thread.memory.request().has_waited());
+    is_compressing && (compression::is_training() || admission() == Admission::Wait)
 }
 
 /// What a replica has is its primary's to decide; and nothing else may change beside a script or within a transaction.
@@ -185,10 +185,49 @@ pub(super) fn check_room(node: &Node, side: &EngineSide, db: usize) -> Result<()
     if side.takes_reserved(engine, db) && !can_compress(None) { Err(Full::Reserved) } else { Ok(()) }
 }
 
+/// Whether a command that runs in `db` may add data: by its flag, or by the value that it finds.
+#[inline]
+pub(super) fn adds_data(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> bool {
+    spec.flags.contains(Flags::DENYOOM)
+        || matches!(spec.handler, Handler::Data(command) if node.engine.would_decompress(db, command, args))
+}
+
+/// The flags by which a request is admitted. EXEC has those of its commands, and whatever adds data has `DENYOOM`.
+#[inline]
+pub(super) fn effective_flags(node: &Node, session: &Session, spec: &CommandSpec, args: Args<'_>) -> Flags {
+    let (flags, adds_data) = match (spec.handler, session.multi.queue.as_deref()) {
+        (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => {
+            (queue.flags(), queue_adds_data(node, session))
+        }
+        _ => (spec.flags, adds_data(node, session.db, spec, args)),
+    };
+    if adds_data { flags | Flags::DENYOOM } else { flags }
+}
+
+#[cold]
+fn queue_adds_data(node: &Node, session: &Session) -> bool {
+    queued_requests(node, session).any(|(db, spec, args)| adds_data(node, db, spec, args))
+}
+
+/// The commands of a client's transaction, each with the database that it would run in.
+fn queued_requests<'a>(
+    node: &'a Node,
+    session: &'a Session,
+) -> impl Iterator<Item = (usize, &'static CommandSpec, Args<'a>)> {
+    let mut db = session.db;
+    session.multi.queue.iter().flat_map(|queue| queue.requests()).map(move |(spec, args)| {
+        if spec.handler == Handler::Node(NodeCommand::Select) {
+            let named = parse_integer(args.at(1)).and_then(|db| usize::try_from(db).ok());
+            db = named.filter(|&db| db < node.engine.usable_databases()).unwrap_or(db);
+        }
+        (db, spec, args)
+    })
+}
+
 /// The database to which a command that runs in `db` may add data.
 #[inline]
 pub(super) fn target(node: &Node, db: usize, spec: &CommandSpec, args: Args<'_>) -> Option<usize> {
-    let own = spec.flags.contains(Flags::DENYOOM).then_some(db);
+    let own = adds_data(node, db, spec, args).then_some(db);
     let Handler::Data(command) = spec.handler else { return own };
     node.engine.destination_database(command, args).or(own)
 }
@@ -212,12 +251,8 @@ pub(super) fn make_room_for_exec(
     session: &Session,
     side: &mut EngineSide,
 ) -> Result<(), Full> {
-    let mut db = session.db;
-    session.multi.queue.iter().flat_map(|queue| queue.requests()).try_for_each(|(spec, args)| {
-        if spec.handler == Handler::Node(NodeCommand::Select) {
-            let named = parse_integer(args.at(1)).and_then(|db| usize::try_from(db).ok());
-            db = named.filter(|&db| db < env.thread.node.engine.usable_databases()).unwrap_or(db);
-        } else if matches!(spec.handler, Handler::Script(_)) {
+    queued_requests(&env.thread.node, session).try_for_each(|(db, spec, args)| {
+        if matches!(spec.handler, Handler::Script(_)) {
             // It may only read or delete, so it is refused when it writes.
             let _ = make_room(env, session, side, db, args);
         }

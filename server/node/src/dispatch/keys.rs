@@ -120,7 +120,7 @@ fn reserve(batch: &Batch<'_>, keys: &mut Keys) -> Result<(), Stop> {
     let client = &batch.session.client;
     let is_granted = if stepper.failure.is_some() {
         Poll::Ready(false)
-    } else if reply.len() <= BUDGET.share(Share::Read) {
+    } else if reply.len() <= BUDGET.share(Share::Request) {
         stepper.memory.poll_reserve(client, Waker::noop(), *capacity)
     } else {
         Poll::Ready(headroom::reserve(growth, OnShortage::Fail).is_ok())

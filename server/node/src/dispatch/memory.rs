@@ -69,7 +69,7 @@ pub(crate) async fn wait(thread: &Thread, session: &Session, args: Args<'_>, req
         if !BUDGET.has_load(Load::Overfull) {
             memory::wake();
         }
-        // A step that trains a dictionary takes long, and deletions may free the memory meanwhile.
+        // A step may take long, and deletions may free the memory meanwhile.
         let _ = timeout(STEP_TIMEOUT, stepped).await;
     }
     if let Demand::Asked(bytes) | Demand::Granted(bytes) = demand {
@@ -124,6 +124,9 @@ impl Beside {
             return false;
         }
         self.side.refresh(node);
+        if !self.side.settings.notice_classes.is_empty() {
+            BUDGET.note_burst(clock::since_epoch());
+        }
         self.side.charts.beside = Some((Rc::clone(&self.tap), Arc::new(thread.in_use.take())));
         let now = clock::now();
         let mut evicted = Evicted::Key;

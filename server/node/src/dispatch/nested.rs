@@ -19,7 +19,7 @@ use super::execute::{keeps_expired, on_node, run_on_databases};
 use super::refusal::Refusal;
 use super::reply::under_locks;
 use super::thread::Thread;
-use super::{route, search};
+use super::{eviction, route, search};
 use crate::admin::{self, flush};
 use crate::clients::monitors::Sender;
 use crate::state::deferral::Flow;
@@ -132,7 +132,7 @@ fn prepare(
         }
     }
     let is_obtained = obtain(thread, origin, bytes).is_ok() && !headroom::is_system_exhausted();
-    is_obtained || !spec.flags.contains(Flags::DENYOOM)
+    is_obtained || !eviction::adds_data(&thread.node, batch.session.db, spec, args)
 }
 
 /// Has so many bytes promised to the thread, which evicts for them if it must.

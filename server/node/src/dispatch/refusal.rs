@@ -28,6 +28,8 @@ pub(super) enum Refusal {
     ReservedMemory,
     #[error("OOM command needs more memory than is available to the server")]
     ProcessMemory,
+    #[error("OOM command not allowed when subscriptions have used up their share of 'memory-limit'.")]
+    Subscriptions,
     #[error("NOREPLICAS Not enough good replicas to write.")]
     TooFewReplicas,
     #[error(

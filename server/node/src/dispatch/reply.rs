@@ -109,7 +109,7 @@ pub(super) fn retry_for_memory(
     begin: Mark,
     reply: &mut ReplyWriter<'_>,
 ) -> Flow {
-    let cut_reply = reply.is_cut().then(|| reply.since(begin).len());
+    let cut_reply = reply.is_cut().then(|| reply.whole_len(begin));
     if !thread.memory.request().plan_retry(Shortage { needed }, cut_reply, clock::since_epoch()) {
         return Flow::Done;
     }

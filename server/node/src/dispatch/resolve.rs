@@ -17,6 +17,10 @@ use crate::state::Node;
 use crate::state::deferral::{Deferral, Flow};
 use crate::state::session::Session;
 
+/// The name of the request that stands in for one which is too large to be read. Its refusal keeps the order of replies, and fails
+/// an open transaction.
+pub(crate) const TOO_LARGE: &[u8] = b"\0too large";
+
 /// The command of a client's request, or what becomes of a request that is none.
 #[inline]
 pub(super) fn from_client<'r>(
@@ -31,6 +35,7 @@ pub(super) fn from_client<'r>(
     };
     match resolved {
         Ok(spec) => Ok(ControlFlow::Continue(Command { spec, args, slot: request.slot })),
+        Err(_) if args.get(0) == Some(TOO_LARGE) => Err(Refusal::ProcessMemory),
         Err(error) => {
             if request.spec.is_none()
                 && let Some(original) = unalias(&env.thread.node, session, args)

@@ -325,7 +325,7 @@ impl<'a> Connection<'a> {
             Batch::new(thread, session, engine).attaching().run(decoder, bytes, &mut start, window, replies);
         if start < len {
             socket.input.keep(&bytes[start..], turn.is_interrupted(), decoder.pending_argument());
-            socket.note_input(decoder.allocated());
+            socket.note_rest(decoder);
         }
         intake.settle();
         let drained = len < READ_LEN;
@@ -339,6 +339,9 @@ impl<'a> Connection<'a> {
         let mut scratch = thread.scratch.borrow_mut();
         scratch.economize();
         let Scratch { replies, window, engine, .. } = &mut *scratch;
+        if std::mem::take(&mut socket.input.is_replaced) {
+            decoder.reset();
+        }
         let mut batch = Batch::new(thread, session, engine).attaching();
         let buffered = socket.input.len();
         let large =
@@ -355,7 +358,7 @@ impl<'a> Connection<'a> {
         drop(batch);
         socket.note_requests(buffered - socket.input.len());
         socket.input.expect(decoder.pending_argument());
-        socket.note_input(decoder.allocated());
+        socket.note_rest(decoder);
         if let Turn::Done { .. } = turn { Turn::Done { drained: !socket.input.is_ready() } } else { turn }
     }
 

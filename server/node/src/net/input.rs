@@ -3,7 +3,8 @@
 //! It is empty and owns no memory unless a request is incomplete or the connection is waiting. A long backlog is offered
 //! to the dispatcher in slices, so that the other connections of the thread run in between.
 //!
-//! A request that is nearly all one large argument gets a buffer of its own size, which the store can keep as the value.
+//! A request that is nearly all one large argument gets a buffer of its own size, which the store can keep as the value. One that is
+//! too large is replaced by a short one that gets an error, and its bytes are dropped as they arrive.
 
 use std::future::Future;
 use std::io;
@@ -14,10 +15,12 @@ use std::task::{Context, Poll};
 use bytes::BufMut;
 use nuthatch_budget::RESERVED_FROM;
 use nuthatch_engine::SharedRequest;
+use nuthatch_proto::resp::{ProtocolError, Skipper, encode_request};
 use tokio::io::AsyncReadExt;
 
 use super::socket::is_short_of_memory;
 use super::wire::Wire;
+use crate::dispatch::TOO_LARGE;
 use crate::dispatch::thread::{READ_LEN, SHORT_READ};
 use crate::sys::headroom::{self, OnShortage};
 use crate::sys::memory::{BUDGET, Exempt};
@@ -34,6 +37,9 @@ const ARRIVED_PART: usize = 16;
 /// A buffer of this size needs a reservation.
 pub(super) const RESERVES_FROM: usize = 2 * RESERVED_FROM;
 
+/// An empty array, which gets no reply. Its first part keeps the buffer from running empty until a dropped request has ended.
+const FILLER: [&[u8]; 2] = [b"*", b"0\r\n"];
+
 #[derive(Debug, Default)]
 pub(super) struct Input {
     bytes: Vec<u8>,
@@ -47,6 +53,12 @@ pub(super) struct Input {
     large: Option<usize>,
     /// The last batch found the first request incomplete.
     pub(super) is_arriving: bool,
+    /// How often that request will be copied when it runs.
+    pub(super) copies: usize,
+    /// The rest of a request that is being dropped.
+    skipper: Option<Box<Skipper>>,
+    /// What the decoder remembers is of a request that was dropped.
+    pub(super) is_replaced: bool,
 }
 
 impl Input {
@@ -56,6 +68,57 @@ impl Input {
 
     pub(super) fn starts_with(&self, request: &[u8]) -> bool {
         self.bytes[self.start..].starts_with(request)
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes[self.start..]
+    }
+
+    /// Whether the first request gets a buffer of its own.
+    pub(super) fn is_large(&self) -> bool {
+        self.large.is_some()
+    }
+
+    /// Replaces the last request by [`TOO_LARGE`], if it is incomplete and the size that it announces `is_too_large`.
+    pub(super) fn drop_request(&mut self, is_too_large: impl FnOnce(usize) -> bool) -> bool {
+        if self.skipper.is_some() {
+            return false;
+        }
+        let Some((kept, skipper)) = Skipper::of_last(self.bytes()) else { return false };
+        let announced = usize::try_from(skipper.announced()).unwrap_or(usize::MAX);
+        if !is_too_large(announced.saturating_add(self.len() - kept)) {
+            return false;
+        }
+        let mut bytes = std::mem::take(&mut self.bytes);
+        bytes.truncate(self.start + kept);
+        encode_request(&mut bytes, &[TOO_LARGE]);
+        bytes.extend_from_slice(FILLER[0]);
+        bytes.shrink_to_fit();
+        *self = Self {
+            bytes,
+            start: self.start,
+            offered: self.offered.min(kept),
+            interrupted: self.interrupted,
+            skipper: Some(Box::new(skipper)),
+            is_replaced: true,
+            ..Self::default()
+        };
+        true
+    }
+
+    /// Takes what belongs to a dropped request out of the last `len` bytes, which were just read.
+    #[inline]
+    pub(super) fn skip(&mut self, len: usize) -> Result<(), ProtocolError> {
+        let Some(skipper) = &mut self.skipper else { return Ok(()) };
+        let from = self.bytes.len() - len;
+        match skipper.skip(&self.bytes[from..])? {
+            None => self.bytes.truncate(from),
+            Some(skipped) => {
+                self.skipper = None;
+                self.bytes.splice(from..from + skipped, FILLER[1].iter().copied());
+            }
+        }
+        Ok(())
     }
 
     /// Allocated bytes that hold no request.
@@ -217,6 +280,19 @@ mod tests {
         assert_eq!((input.is_ready(), input.incomplete()), (false, 1));
         input.consume(1, true);
         assert_eq!((input.is_ready(), input.spare()), (false, 0));
+    }
+
+    #[test]
+    fn a_dropped_request_leaves_a_short_one_and_those_behind_it() {
+        let mut input = Input::default();
+        input.keep(b"*3\r\n$3\r\nSET\r\n$5\r\nab", false, None);
+        assert!(input.drop_request(|size| size == 24) && input.is_ready());
+        for read in ["cde\r\n$", "1\r\nv\r", "\nPING\r\n"] {
+            input.bytes.extend(read.bytes());
+            assert_eq!(input.skip(read.len()), Ok(()));
+        }
+        assert_eq!(input.bytes(), b"*1\r\n$10\r\n\0too large\r\n*0\r\nPING\r\n");
+        assert!(!input.drop_request(|_| true), "a complete request stays");
     }
 
     #[test]

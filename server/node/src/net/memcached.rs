@@ -293,7 +293,7 @@ impl Translator {
             let settings = thread.node.config.settings();
             // A longer argument would close the connection.
             let longest = (settings.max_bulk_len as usize).saturating_sub(Header::LEN);
-            settings.memcached.max_item_size.min(longest)
+            admissible(settings.memcached.max_item_size.min(longest))
         };
         let resp = &mut *thread.translated.borrow_mut();
         resp.clear();
@@ -412,4 +412,15 @@ impl Translator {
             thread.node.clients.enforce_memory_limit();
         }
     }
+}
+
+/// Lowers the size of an item to what memory allows, so that a larger one gets an error at its header.
+fn admissible(size: usize) -> usize {
+    // Untranslated, translated and stored.
+    const COPIES: usize = 3;
+    if size <= headroom::LARGE {
+        return size;
+    }
+    let evictable = BUDGET.share(Share::Estimate).min(headroom::available_in_system());
+    size.min(headroom::available().max(evictable) / COPIES).max(headroom::LARGE)
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use nuthatch_budget::{Admission, Share};
 use nuthatch_cluster::forwarding::control::{CANCEL, FINISH};
 use nuthatch_cluster::replication::answer::{Stake, Verdict};
-use nuthatch_proto::resp::Attachments;
+use nuthatch_proto::resp::{Attachments, Decoder};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
@@ -25,7 +25,7 @@ use super::output::{Output, Size};
 use super::wire::{DetachedWire, Wire};
 use crate::clients::pubsub::commit::Uncommitted;
 use crate::clients::{Client, Limit};
-use crate::dispatch::logged_copies;
+use crate::dispatch::copies_of;
 use crate::dispatch::thread::{READ_LEN, SHORT_READ, Thread};
 use crate::sys::memory::BUDGET;
 use crate::sys::{clock, headroom};
@@ -262,10 +262,32 @@ impl<'a> Socket<'a> {
     pub(super) fn note_input(&mut self, decoded: usize) {
         self.decoded = decoded;
         self.charge_input();
+    }
+
+    /// The same after a batch. It drops an incomplete request that is beyond the bound, before keys are evicted for it.
+    #[cold]
+    pub(super) fn note_rest(&mut self, decoder: &Decoder) {
+        let announced = decoder.pending_argument().map_or(0, |argument| argument.end);
+        let size = self.input.incomplete().max(announced);
+        let name = decoder.pending_name(self.input.bytes());
+        self.input.copies = copies_of(&self.thread.node, name, self.input.is_large());
         // Running the request copies its arguments and their index, and those allocations cannot fail gracefully.
-        if !headroom::can_buffer(self.input.incomplete() + 3 * decoded) {
-            self.client.disconnect(Limit::ProcessMemory);
+        let needed = size.saturating_mul(1 + self.input.copies) + 3 * decoder.allocated();
+        let is_too_large = !headroom::can_admit(size, needed, self.input.len() + self.input.spare());
+        let is_dropped = is_too_large && !self.input.is_ready() && self.input.drop_request(|_| true);
+        self.note_input(if is_dropped { 0 } else { decoder.allocated() });
+    }
+
+    /// For a request whose next part has no memory. Only a backlog of requests costs the connection.
+    #[cold]
+    fn refuse_input(&mut self) -> Result<(), Closed> {
+        let buffered = self.input.len();
+        if !self.input.drop_request(|size| size > buffered / 2) {
+            return Err(self.disconnect(Limit::ProcessMemory));
         }
+        self.note_input(0);
+        self.client.settle();
+        Ok(())
     }
 
     /// Writes as much as the socket takes, keeps the rest for [`Self::flush`], and empties `replies`.
@@ -586,15 +608,24 @@ impl<'a> Socket<'a> {
             return Poll::Ready(Ok(()));
         }
         ready!(self.stream.poll_read_ready(cx))?;
+        // The decoder does not see a request behind one that waits.
+        let is_unseen = self.input.is_ready() && !self.client.is_waiting_for_memory();
+        if is_unseen
+            && BUDGET.process_limit().is_some()
+            && self.input.drop_request(|size| !headroom::can_admit(size, size, held))
+        {
+            self.note_input(0);
+            return self.poll_reserve(cx);
+        }
         // A request that is still arriving is going to be copied into the store and the logs.
-        let copies = if self.input.is_ready() { 0 } else { 1 + logged_copies(&self.thread.node) };
+        let copies = if self.input.is_ready() { 0 } else { self.input.copies };
         let is_free = if growth > BUDGET.share(Share::Request) {
             growth as u64 <= BUDGET.unreserved()
         } else {
             ready!(self.client.poll_reserve(cx.waker(), growth, copies * size))
         };
         if !is_free && growth >= headroom::LARGE {
-            return Poll::Ready(Err(self.disconnect(Limit::ProcessMemory)));
+            return Poll::Ready(self.refuse_input());
         }
         self.client.spend_on_input(growth);
         if self.client.has_reservation() && self.client.is_proxied() {
@@ -616,12 +647,18 @@ impl<'a> Socket<'a> {
     /// cancel a command halfway.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Closed>> {
         ready!(self.stream.poll_read_ready(cx))?;
-        let growth = self.input.reserve().ok_or_else(|| self.disconnect(Limit::ProcessMemory))?;
+        let growth = self.input.reserve();
+        if growth.is_none() {
+            self.refuse_input()?;
+            return self.poll_fill(cx);
+        }
         let read = self.input.poll_read(&mut self.stream, cx);
         self.charge_input();
         drop(growth);
         let len = ready!(read).unwrap_or(0);
         self.count_read(len);
+        // What follows a broken header may be a value, which must not run as commands.
+        self.input.skip(len).map_err(|_| Closed)?;
         let node = &self.thread.node;
         if self.client.query_bytes() as u64 > node.config.settings().query_buffer_limit {
             self.client.disconnect(Limit::QueryBuffer);

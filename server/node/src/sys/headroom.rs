@@ -136,6 +136,13 @@ pub(crate) fn can_buffer(estimate: usize) -> bool {
         || estimate <= available_in_system().min(BUDGET.share(Share::Estimate))
 }
 
+/// Whether a request of `size` bytes may have all that it `needs` with its copies, now or after a wait. It has `held` of them.
+pub(crate) fn can_admit(size: usize, needs: usize, held: usize) -> bool {
+    let more = needs.saturating_sub(held);
+    let is_within_bounds = size <= BUDGET.share(Share::Request) && needs <= BUDGET.share(Share::Estimate);
+    more <= LARGE || more <= available() || (is_within_bounds && more <= available_in_system())
+}
+
 /// Reserves for a primary's data, which `memory-limit` only delays until the primary's evictions have freed their memory.
 pub(crate) fn reserve_for_primary(bytes: usize) -> Result<(), Shortage> {
     reserve(bytes, LONG_WAIT).or_else(|_| reserve(bytes, OnShortage::Exceed))

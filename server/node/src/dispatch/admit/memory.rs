@@ -1,7 +1,9 @@
 //! The memory that a request needs before it runs, and whether it must wait for that.
 
 use nuthatch_budget::{Admission, Load, Share};
-use nuthatch_proto::command_table::{CommandSpec, Flags, Handler, NodeCommand, Traits, TransactionCommand};
+use nuthatch_proto::command_table::{
+    CommandSpec, DataCommand, Flags, Handler, NodeCommand, Traits, TransactionCommand, lookup,
+};
 use nuthatch_proto::resp::Args;
 
 use crate::clients::registration_cost;
@@ -29,15 +31,49 @@ fn publishes(spec: &CommandSpec) -> bool {
     matches!(spec.handler, Handler::Node(NodeCommand::Publish | NodeCommand::SPublish))
 }
 
+fn subscribes(spec: &CommandSpec) -> bool {
+    matches!(
+        spec.handler,
+        Handler::Node(NodeCommand::Subscribe | NodeCommand::PSubscribe | NodeCommand::SSubscribe)
+    )
+}
+
+/// What the channels of a request would take. EXEC counts as the commands that it would run.
+#[inline]
+fn subscription_cost(session: &Session, Command { spec, args, .. }: Command<'_>) -> usize {
+    let cost = |(spec, args): (&CommandSpec, Args<'_>)| {
+        if subscribes(spec) { registration_cost(args.len() - 1, args.bytes()) } else { 0 }
+    };
+    match (spec.handler, session.multi.queue.as_deref()) {
+        (Handler::Transaction(TransactionCommand::Exec), Some(queue))
+            if queue.flags().contains(Flags::PUBSUB) =>
+        {
+            queue.requests().map(cost).sum()
+        }
+        _ => cost((spec, args)),
+    }
+}
+
 /// Whether the node keeps an entry for each key or channel of the command.
 fn registers(spec: &CommandSpec) -> bool {
-    use NodeCommand::{PSubscribe, SSubscribe, Subscribe};
     spec.flags.contains(Flags::BLOCKING)
-        || matches!(
-            spec.handler,
-            Handler::Node(Subscribe | PSubscribe | SSubscribe)
-                | Handler::Transaction(TransactionCommand::Watch)
-        )
+        || subscribes(spec)
+        || spec.handler == Handler::Transaction(TransactionCommand::Watch)
+}
+
+/// Whether a large request's own buffer becomes the stored value.
+fn keeps_buffer(spec: &CommandSpec) -> bool {
+    use DataCommand::{GetSet, PSetEx, Set, SetEx, SetNx};
+    matches!(spec.handler, Handler::Data(Set | SetEx | PSetEx | SetNx | GetSet))
+}
+
+/// How often a request that is still arriving will be copied, into the store and the logs. It has its own buffer if `is_large`.
+pub(crate) fn copies_of(node: &Node, name: Option<&[u8]>, is_large: bool) -> usize {
+    match name.and_then(lookup) {
+        Some(spec) if is_large && keeps_buffer(spec) => logged_copies(node),
+        Some(spec) if matches!(spec.handler, Handler::Data(_)) && !spec.flags.contains(Flags::WRITE) => 0,
+        Some(_) | None => 1 + logged_copies(node),
+    }
 }
 
 /// About how much a command allocates for copies of its arguments. It reserves results and replies itself.
@@ -56,7 +92,7 @@ pub(in crate::dispatch) fn memory_needed(node: &Node, spec: &CommandSpec, args: 
 }
 
 /// How many copies of a write the logs and the stream for Redis replicas make.
-pub(crate) fn logged_copies(node: &Node) -> usize {
+fn logged_copies(node: &Node) -> usize {
     let effects = &node.effects;
     usize::from(effects.is_recorded())
         + usize::from(effects.disk.is_logging())
@@ -83,8 +119,25 @@ fn needed_to_begin(node: &Node, session: &Session, Command { spec, args, .. }: C
 
 /// Takes that memory. `Ok(false)` if the request must wait for it.
 #[inline]
-pub(super) fn reserve(env: &Env<'_>, session: &Session, command: Command<'_>) -> Result<bool, Refusal> {
-    let needed = needed_to_begin(&env.thread.node, session, command);
+pub(super) fn reserve(
+    env: &Env<'_>,
+    session: &Session,
+    side: &EngineSide,
+    command: Command<'_>,
+) -> Result<bool, Refusal> {
+    let Command { spec, args, .. } = command;
+    let subscribed = subscription_cost(session, command);
+    if subscribed > 0 && !BUDGET.admits_subscriptions(subscribed as u64) {
+        return Err(Refusal::Subscriptions);
+    }
+    let mut needed = needed_to_begin(&env.thread.node, session, command);
+    if side.request.is_some()
+        && keeps_buffer(spec)
+        && session.multi.queue.is_none()
+        && session.proxy.is_none()
+    {
+        needed = needed.saturating_sub(args.iter().skip(2).map(<[u8]>::len).max().unwrap_or(0));
+    }
     // A long queue grows in small steps, each of which would pass.
     let queued = session.multi.queued_bytes();
     let is_discarded = command.spec.handler == Handler::Transaction(TransactionCommand::Discard);
@@ -116,9 +169,8 @@ pub(in crate::dispatch) fn must_wait(
     Command { spec, args, .. }: Command<'_>,
 ) -> bool {
     let flags = match (spec.handler, session.multi.queue.as_deref()) {
-        (Handler::Transaction(TransactionCommand::Exec), Some(queue)) => queue.flags(),
         (Handler::Script(_), None) => Flags::DENYOOM,
-        _ => spec.flags,
+        _ => eviction::effective_flags(&env.thread.node, session, spec, args),
     };
     // A client with a reservation may be what the others wait for.
     if BUDGET.has_load(Load::Overfull) && may_force_reply(spec, args) && !session.client.has_reservation() {
