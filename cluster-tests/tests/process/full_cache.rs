@@ -1,6 +1,6 @@
 //! A full cache of any data takes every write, tears no transaction, keeps its capacity and stays within `memory-limit`.
 //!
-//! A new node fills with reference data, lives through shifting mixes and large requests, and fills with that data again.
+//! A new node fills with reference data, lives through shifting mixes, tenants and large requests, and fills with that data again.
 //! `NUTHATCH_FULL_CACHE_MIB` sets the limit, `NUTHATCH_FULL_CACHE_SEED` the seed, and `NUTHATCH_FULL_CACHE_BINARY` the server.
 
 #![expect(clippy::print_stdout, reason = "a failed test shows its seed and its faults")]
@@ -16,7 +16,7 @@ use nuthatch_harness::data::{DataType, Generator, Mix};
 use nuthatch_harness::{Kind, Server, eventually, free_port};
 use nuthatch_proto::resp::Frame;
 
-use self::client::{Client, Port};
+use self::client::{Client, Port, Tenants};
 use self::tally::Tally;
 use crate::{SERVER, form};
 
@@ -24,6 +24,8 @@ use crate::{SERVER, form};
 const ROUND_BYTES: usize = 8 << 20;
 /// A round that displaces few keys with its backlog.
 const SMALL_ROUND_BYTES: usize = 1 << 20;
+/// Of a standalone node.
+const DATABASES: usize = 1000;
 const POLICIES: [&str; 5] = ["lru", "lfu", "random", "s3fifo", "adaptive"];
 
 fn setting(name: &str, default: usize) -> usize {
@@ -50,6 +52,8 @@ fn start(kind: Kind) -> Server {
     if kind == Kind::Node {
         server.add_listeners();
         server.add_options(&["--cluster-failover-timeout", "30000", "--proxy-timeout", "60000"]);
+    } else {
+        server.add_options(&["--databases", &DATABASES.to_string()]);
     }
     server.restart();
     server
@@ -99,7 +103,8 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
         let (node, port) = *ports.get(id).unwrap_or(&ports[0]);
         clients.push(Client::new(id, &nodes[node], port, generator.fork(), &tally));
     }
-    let mut cache = Cache { nodes, clients };
+    let has_databases = ports.iter().all(|&(_, port)| port != Port::Proxy);
+    let mut cache = Cache { nodes, clients, databases: if has_databases { DATABASES } else { 1 } };
     let full_resyncs = nodes[0].number("sync_full");
 
     let mut turnover = 0;
@@ -134,6 +139,7 @@ fn check(nodes: &[Server], ports: &[(usize, Port)]) {
 struct Cache<'a> {
     nodes: &'a [Server],
     clients: Vec<Client<'a>>,
+    databases: usize,
 }
 
 impl Cache<'_> {
@@ -196,20 +202,41 @@ impl Cache<'_> {
             self.set_policy("lru");
             request.prepare(&mut self.clients[0], || await_replicas(nodes));
             self.set_policy(generator.pick(&POLICIES));
+            let tenants = self.draw_tenants(generator);
             for round in 0..(limit() / requests.len() / ROUND_BYTES).max(1) {
                 self.round(ROUND_BYTES, |client, bytes| {
                     if round == 0 && client.id == request.client {
                         request.send(client);
                     }
+                    client.tenants = tenants;
                     client.write(mix, "history", bytes);
+                    client.tenants = Tenants::NONE;
                 });
             }
+        }
+    }
+
+    /// Also turns compression on or off, unless a replica would have to follow that.
+    fn draw_tenants(&self, generator: &mut Generator) -> Tenants {
+        if let [only] = self.nodes {
+            only.ok(&format!("CONFIG SET value-compression {}", generator.pick(&["yes", "no"])));
+        }
+        Tenants {
+            databases: generator.pick(&[1, 16, DATABASES]).min(self.databases),
+            renewals: generator.pick(&[0, 1, 8]),
         }
     }
 
     /// Replaces the history's keys with reference data, of which so many rounds fill the cache.
     fn refill(&mut self, turnover: usize) {
         self.set_policy("lru");
+        if let [only] = self.nodes {
+            only.ok("CONFIG SET value-compression no");
+        }
+        let mut connection = self.nodes[0].connect();
+        for db in 1..self.databases {
+            connection.run_pipeline(&[vec!["SELECT", &db.to_string()], vec!["FLUSHDB", "ASYNC"]]);
+        }
         for part in 0..turnover {
             self.write_reference(part, ROUND_BYTES);
         }

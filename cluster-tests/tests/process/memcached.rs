@@ -433,3 +433,16 @@ fn the_flag_h_says_whether_an_item_was_read() {
     server.run("GET k");
     client.talk(&[("mg k h", "HD h1")]);
 }
+
+#[test]
+fn an_item_that_a_full_cache_cannot_take_gets_an_error_and_evicts_nothing() {
+    simulate!();
+    let server =
+        start(Kind::Standalone, "--preset cache --memory-limit 128mb --memcached-max-item-size 64mb");
+    crate::request_memory::fill(&server, "key:");
+    let client = &mut connect(&server);
+    let evicted = server.number("evicted_keys");
+    assert!(set(client, "report", &"v".repeat(30 << 20)).starts_with("SERVER_ERROR"));
+    assert!(server.number("evicted_keys") < evicted + 1000);
+    assert_eq!(set(client, "report", &"v".repeat(20 << 20)), "STORED");
+}

@@ -78,6 +78,7 @@ mod standby_cli;
 mod standby_roles;
 mod stopping;
 mod subcommands;
+mod tenants;
 mod tls;
 mod tracking;
 mod two_nodes;

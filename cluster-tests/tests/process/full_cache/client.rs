@@ -29,12 +29,26 @@ impl Port {
     }
 }
 
+/// How a client uses the node beside its writes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tenants {
+    /// Each item goes to one of so many.
+    pub(super) databases: usize,
+    /// How often its TTL is then set.
+    pub(super) renewals: usize,
+}
+
+impl Tenants {
+    pub(super) const NONE: Self = Self { databases: 1, renewals: 0 };
+}
+
 pub(super) struct Client<'a> {
     pub(super) id: usize,
     pub(super) port: Port,
     node: &'a Server,
     connection: Connection,
     pub(super) generator: Generator,
+    pub(super) tenants: Tenants,
     items_drawn: usize,
     tally: &'a Tally<'a>,
 }
@@ -47,7 +61,16 @@ impl<'a> Client<'a> {
         generator: Generator,
         tally: &'a Tally<'a>,
     ) -> Self {
-        Self { id, port, node, connection: port.connect(node), generator, items_drawn: 0, tally }
+        Self {
+            id,
+            port,
+            node,
+            connection: port.connect(node),
+            generator,
+            tenants: Tenants::NONE,
+            items_drawn: 0,
+            tally,
+        }
     }
 
     /// Stores at least so many bytes under new keys.
@@ -104,15 +127,24 @@ impl<'a> Client<'a> {
             if form != Form::Plain {
                 commands.push(item.probe().0);
             }
+            if self.tenants.databases > 1 {
+                requests.push(command(&format!("SELECT {}", self.generator.below(self.tenants.databases))));
+            }
             let first = requests.len();
             requests.append(&mut form.requests(&item.key, commands));
             sent.push((form, first..requests.len()));
+            for renewal in 0..self.tenants.renewals {
+                requests.push(command(&format!("EXPIRE {} {}", item.key, 100_000 + 1000 * renewal)));
+            }
         }
         let writes = requests.len();
         let last = items.last().expect("an item");
         requests.push(last.read());
         if self.generator.below(8) == 0 {
             requests.push(command(&format!("UNLINK {}", items[0].key)));
+        }
+        if self.tenants.databases > 1 {
+            requests.push(command("SELECT 0"));
         }
         let replies = self.connection.ask_all(&requests)?;
         for (item, (form, range)) in items.iter().zip(sent) {

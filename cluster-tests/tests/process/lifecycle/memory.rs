@@ -142,10 +142,21 @@ fn fill_queue_to_its_quota(owner: &Server) {
     assert!(refusal.as_error().is_some_and(|error| error.starts_with("OOM")), "at the quota: {refusal:?}");
 }
 
+/// Its client gets the error at the header, and leaves in the middle of the value.
+fn abandon_an_oversized_write(owner: &Server) {
+    let mut client = owner.connect();
+    client.send(format!("*3\r\n$3\r\nSET\r\n$3\r\n{{{}}}\r\n${}\r\nFLUSHALL\r\n", TAGS[0], 500 * MB));
+    let refusal = client.frame().expect("a reply");
+    assert!(refusal.as_error().is_some_and(|error| error.starts_with("OOM")), "{refusal:?}");
+}
+
 /// Makes sure that the limits are reached, the hash is large, and values are compressed.
 pub(super) fn fill(deployment: &Deployment, seed: u64) {
     let rng = &mut Rng::new(seed);
     let owner = &deployment.owner(TAGS[0]).server;
+    if deployment.has(Limited) {
+        abandon_an_oversized_write(owner);
+    }
     if deployment.has(Large) && owner.run(&format!("HLEN {{{}}}large", TAGS[0])) != HASH_FIELDS.to_string() {
         Form::Plain
             .run(&mut owner.connect(), &Vec::from_iter((0..HASH_FIELDS).map(|field| hash_write(field, rng))));
