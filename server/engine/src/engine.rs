@@ -412,6 +412,26 @@ impl Engine {
         self.tell_observer(|observer| observer.all_changed());
     }
 
+    /// After a flush of some databases, drops the dictionaries that no other database's keys need.
+    fn drop_dictionaries(&self, flushed: Range<usize>) {
+        let compression = &self.shared().compression;
+        if !compression.is_on() {
+            return;
+        }
+        let shares = |db| compression.id_of(db).is_none();
+        for (id, group) in compression.groups() {
+            let is_flushed = match id {
+                Some(db) => flushed.contains(&db),
+                None => self
+                    .used_databases()
+                    .all(|db| flushed.contains(&db) || !shares(db) || self.occupied(db, 0).next().is_none()),
+            };
+            if is_flushed {
+                group.reset();
+            }
+        }
+    }
+
     /// Removes all keys of all databases, and the indexes that are stored with them; they are freed later. To be called while no thread has a turn.
     pub fn clear(&self, cx: &mut Context<'_>) {
         self.change_stored_definitions(|all| all.clear(0..self.databases()));

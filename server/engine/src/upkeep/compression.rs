@@ -11,7 +11,6 @@ mod sweep;
 mod training;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -211,26 +210,6 @@ impl Engine {
         };
         let entry = data.keys_of(db).and_then(|keys| keys.get(self.shared().hashed(key)));
         entry.is_some_and(|entry| entry.encoding().is_some())
-    }
-
-    /// After a flush of some databases, drops the dictionaries that no other database's keys need.
-    pub(crate) fn drop_dictionaries(&self, flushed: Range<usize>) {
-        let compression = &self.shared().compression;
-        if !compression.is_on() {
-            return;
-        }
-        let shares = |db| compression.id_of(db).is_none();
-        for (id, group) in compression.groups() {
-            let is_flushed = match id {
-                Some(db) => flushed.contains(&db),
-                None => self
-                    .used_databases()
-                    .all(|db| flushed.contains(&db) || !shares(db) || self.occupied(db, 0).next().is_none()),
-            };
-            if is_flushed {
-                group.reset();
-            }
-        }
     }
 }
 
