@@ -190,6 +190,24 @@ fn a_reply_evicts_about_its_length_and_one_beyond_the_bound_nothing() {
 }
 
 #[test]
+fn a_crowd_that_does_not_read_gets_one_long_reply_at_a_time() {
+    simulate!();
+    let server = full_cache(&[]);
+    fill(&server, "key:");
+    store(&server, "asked:", 0..15_000, 1000);
+    let request = format!("MGET{}", String::from_iter((0..15_000).map(|key| format!(" asked:{key}"))));
+    let mut encoded = Vec::new();
+    encode_request(&mut encoded, &Vec::from_iter(request.split(' ')));
+    let mut crowd = Vec::from_iter((0..10).map(|_| server.connect()));
+    for client in &mut crowd {
+        client.send(&encoded);
+    }
+    eventually("one has its reply", || server.number("mem_buffers") > 15 * MB as u64);
+    store(&server, "later:", 0..10_000, 1000);
+    assert!(server.number("mem_buffers") < 29 * MB as u64, "{}", server.number("mem_buffers"));
+}
+
+#[test]
 fn a_cache_evicts_for_subscriptions_up_to_their_bound() {
     simulate!();
     let server = full_cache(&[]);

@@ -102,6 +102,8 @@ pub enum Demand {
 pub struct RequestMemory<'b, P: Process> {
     budget: &'b Budget<P>,
     demand: Demand,
+    /// The demand is for a reply.
+    is_for_reply: bool,
     waiting_since: Option<Duration>,
     /// The last one of this attempt that eviction has not removed.
     shortage: Option<Shortage>,
@@ -119,6 +121,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         Self {
             budget,
             demand: Demand::None,
+            is_for_reply: false,
             waiting_since: None,
             shortage: None,
             earlier_growth: 0,
@@ -317,6 +320,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         let Some(bytes) = self.next_demand(shortage, cut_reply).filter(|_| !self.has_written) else {
             return false;
         };
+        self.is_for_reply = cut_reply.is_some();
         self.set_demand(Demand::Asked(bytes), now);
         true
     }
@@ -356,6 +360,11 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         let is_bounded = (self.budget.share(Share::SmallRequests)..=bound).contains(&bytes)
             && self.budget.spare() < bound as u64;
         if is_bounded { bound } else { usize::MAX }
+    }
+
+    /// Whether it waits for the memory of a read's reply.
+    pub fn awaits_reply(&self) -> bool {
+        self.is_for_reply
     }
 
     pub fn demand(&self) -> Demand {

@@ -5,7 +5,7 @@
 //!
 //! Requests grow, so half-finished ones could fill their share and wait for each other. Therefore one at a time, the *leader*, is
 //! admitted at any size. While it waits for its client and all requests are within the clients' share, the role passes on at once. So a
-//! slow client within that share delays nobody.
+//! slow client within that share delays only the replies that exceed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -79,6 +79,8 @@ struct Table {
     wakers: BTreeMap<u64, Waker>,
     /// Those that are admitted, and wait for memory.
     unmet: BTreeSet<u64>,
+    /// Those that ask for the memory of a read's reply.
+    replies: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -108,6 +110,7 @@ impl Reservations {
             queues,
             wakers: BTreeMap::new(),
             unmet: BTreeSet::new(),
+            replies: BTreeSet::new(),
         };
         Self {
             table: Mutex::new(table),
@@ -187,7 +190,11 @@ impl<P: Process> Budget<P> {
         };
         let Some(&Entry { size, wanted }) = table.entries.get(&id) else { return false };
         let others = all.saturating_sub(wanted + table.size_of(Some(next)));
-        let is_within_share = id != next && others <= self.share(Share::Clients) as u64;
+        // A crowd that asks for long replies and does not read would otherwise displace two at a time.
+        let is_long_reply = table.replies.contains(&next)
+            && table.queues[lane].waiting[&next].wanted > self.share(Share::Clients) as u64;
+        let share = if is_long_reply { Share::SmallRequests } else { Share::Clients };
+        let is_within_share = id != next && others <= self.share(share) as u64;
         if is_within_share {
             self.reservations.set(table, lane, id, Entry { size: size.saturating_sub(wanted), wanted: 0 });
         }
@@ -323,6 +330,16 @@ impl<P: Process> Reservation<'_, P> {
         Admission::Wait
     }
 
+    /// Says whether the next polls ask for the memory of a read's reply.
+    pub fn set_reply(&mut self, is_reply: bool) {
+        let replies = &mut self.budget.reservations.table.lock().replies;
+        if is_reply {
+            replies.insert(self.id);
+        } else {
+            replies.remove(&self.id);
+        }
+    }
+
     /// Whether it waits for other requests, and not yet for memory.
     pub fn is_queued(&self) -> bool {
         self.budget.reservations.table.lock().queues[self.lane as usize].waiting.contains_key(&self.id)
@@ -378,6 +395,7 @@ impl<P: Process> Reservation<'_, P> {
 
 impl<P: Process> Drop for Reservation<'_, P> {
     fn drop(&mut self) {
+        self.set_reply(false);
         self.hold(0);
     }
 }

@@ -514,13 +514,14 @@ fn subscriptions_have_a_bound_and_messages_a_higher_one_after_a_burst() {
     assert_eq!([80, 81].map(|size| model.admits_subscriptions(size * MIB)), [true, false]);
     model.set(Account::Pushes, 70 * MIB);
     model.set(Account::Buffers, 70 * MIB);
+    assert!(model.excess_of_queues() > 0);
     model.note_burst(model.now());
     assert!(model.excess_of_queues() == 0 && model.has_many_pushes());
     model.free(5 * MIB, Workload::Uniform);
     for _ in 0..310 {
         model.work();
     }
-    assert!(model.excess_of_queues() > 0);
+    assert!(!model.is_burst());
 }
 
 #[test]

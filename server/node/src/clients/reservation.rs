@@ -102,6 +102,12 @@ impl Client {
         must_wait
     }
 
+    pub(crate) fn set_awaits_reply(&self, is_reply: bool) {
+        if is_reply || self.has_reservation() {
+            self.request(|request| request.reservation.set_reply(is_reply));
+        }
+    }
+
     pub(crate) fn is_waiting_for_memory(&self) -> bool {
         self.reserved.request.lock().as_ref().is_some_and(|request| request.is_waiting)
     }

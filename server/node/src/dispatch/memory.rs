@@ -74,6 +74,7 @@ pub(crate) async fn wait(thread: &Thread, session: &Session, args: Args<'_>, req
     }
     if let Demand::Asked(bytes) | Demand::Granted(bytes) = demand {
         let mut spared = Vec::new();
+        session.client.set_awaits_reply(request.awaits_reply());
         let is_free = poll_fn(|cx| {
             let poll = session.client.poll_reserve(cx.waker(), bytes, 0);
             // The keys of all queued requests could be the whole cache.
@@ -83,6 +84,7 @@ pub(crate) async fn wait(thread: &Thread, session: &Session, args: Args<'_>, req
             poll
         })
         .await;
+        session.client.set_awaits_reply(false);
         demand = if is_free { Demand::Granted(bytes) } else { Demand::Refused };
     }
     request.set_demand(demand, clock::since_epoch());
