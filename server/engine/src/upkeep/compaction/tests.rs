@@ -101,7 +101,8 @@ fn a_held_slot_is_waited_for_once() {
     for block in &all {
         compaction.move_entries(&bench.engine, &mut block.clone(), copy);
     }
-    assert_eq!(compaction.take_counts().key_hits as usize, all.len() - slot.len());
+    // The lock covers the slot in both databases, which have the same keys.
+    assert_eq!(compaction.take_counts().key_hits as usize, all.len() - 2 * slot.len());
     assert_eq!(compaction.held.0.len(), 1);
     drop(slot);
     assert!(compaction.held.lock(cell()).is_some() && compaction.held.0.is_empty());
