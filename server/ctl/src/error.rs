@@ -27,7 +27,7 @@ pub enum Error {
     Refused(String),
     /// The cluster made no progress for `--timeout`.
     #[error(
-        "no progress for {seconds} s: {state}. The cluster keeps trying; run the command again to wait longer"
+        "no progress for {seconds} s: {state}. Work in progress goes on; run the command again to wait longer, or to retry what has failed"
     )]
     Stalled {
         /// The timeout.
