@@ -71,4 +71,6 @@ report() {
   fi
   printf '\n=== summary, %ds\n' $((SECONDS - began))
   [ ! -f "$logs/summary" ] || sed 's/^/    /' "$logs/summary"
+  # A job's failure may lie far above, behind the output of other jobs.
+  grep -hs -E 'FAILED|Expired|The command printed' -A 3 "$logs"/job-* | tail -n 30 || true
 }
