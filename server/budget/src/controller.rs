@@ -243,6 +243,8 @@ impl Controller {
         let must_evict = usage.can_evict && usage.data > usage.data_limit.saturating_add(EVICTION_SLACK);
         let noise = limits.noise();
         let error = noise + usage.reserved;
+        // The figures are read one after the other, and what other threads free or allocate in between looks like overhead.
+        let is_confirmed = overhead <= self.last_measured.max(self.overhead) + noise;
         // Buffers that come and go may have taken what eviction freed, so the resident memory no longer shows its effect.
         let buffers = usage.allocated.saturating_sub(usage.data);
         self.evicted_at = self.evicted_at.filter(|then| then.buffers.abs_diff(buffers) <= noise);
@@ -291,6 +293,8 @@ impl Controller {
                     Compacting
                 } else if must_evict {
                     Evicting
+                } else if !is_confirmed {
+                    Releasing
                 } else if overhead > self.overhead && is_eviction_useful {
                     self.evicted_at = Some(Eviction { resident: usage.resident, buffers });
                     self.overhead = overhead;
