@@ -82,6 +82,9 @@ struct CutReply {
 /// A buffer doubles up to this size, and then grows by a quarter.
 const DOUBLES_UP_TO: usize = 4 * LARGE;
 
+/// What a read allocates beside its reply, as a divisor of that reply's length.
+const BESIDE_REPLY: usize = 32;
+
 fn with_spare_capacity(bytes: usize) -> usize {
     bytes.saturating_add(bytes / 4).max(DOUBLES_UP_TO.min(bytes.saturating_mul(2)))
 }
@@ -102,8 +105,8 @@ pub enum Demand {
 pub struct RequestMemory<'b, P: Process> {
     budget: &'b Budget<P>,
     demand: Demand,
-    /// The demand is for a reply.
-    is_for_reply: bool,
+    /// The length of the reply that the demand is for.
+    reply_len: Option<usize>,
     waiting_since: Option<Duration>,
     /// The last one of this attempt that eviction has not removed.
     shortage: Option<Shortage>,
@@ -121,7 +124,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         Self {
             budget,
             demand: Demand::None,
-            is_for_reply: false,
+            reply_len: None,
             waiting_since: None,
             shortage: None,
             earlier_growth: 0,
@@ -320,7 +323,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         let Some(bytes) = self.next_demand(shortage, cut_reply).filter(|_| !self.has_written) else {
             return false;
         };
-        self.is_for_reply = cut_reply.is_some();
+        self.reply_len = cut_reply.map(|reply| reply.len);
         self.set_demand(Demand::Asked(bytes), now);
         true
     }
@@ -336,7 +339,7 @@ impl<'b, P: Process> RequestMemory<'b, P> {
         }
         // What exceeds the bound is then spare capacity, which `longest_reply` leaves out.
         let cut_reply = cut_reply.filter(|_| needed <= with_spare_capacity(bound));
-        let needed = needed.max(cut_reply.map_or(0, |reply| with_spare_capacity(reply.len)));
+        let needed = needed.max(cut_reply.map_or(0, |reply| reply.len + reply.len / BESIDE_REPLY));
         let demand = match self.demand {
             // Long replies would each evict for an attempt beside the leader, so they wait for its place.
             Demand::None if cut_reply.is_some() && needed > LARGE && budget.has_load(Load::Led) => {
@@ -344,6 +347,10 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             }
             Demand::None | Demand::Asked(_) if cut_reply.is_some() => needed.min(bound),
             Demand::None | Demand::Asked(_) => needed,
+            // Another request has taken the memory first. The demand was not too low.
+            Demand::Granted(before) if needed <= before && cut_reply.is_some_and(|reply| reply.may_wait) => {
+                before
+            }
             Demand::Granted(before) if cut_reply.is_some_and(|reply| before < bound || reply.may_wait) => {
                 needed.max(with_spare_capacity(before)).min(bound)
             }
@@ -364,7 +371,14 @@ impl<'b, P: Process> RequestMemory<'b, P> {
 
     /// Whether it waits for the memory of a read's reply.
     pub fn awaits_reply(&self) -> bool {
-        self.is_for_reply
+        self.reply_len.is_some()
+    }
+
+    /// The capacity for the reply that this attempt was promised.
+    pub fn promised_reply(&self, thread: &impl Thread) -> usize {
+        // A writer asks for a little more than it writes.
+        let capacity = self.reply_len.map_or(0, |len| len + len / BESIDE_REPLY / 2);
+        if capacity <= thread.promised() { capacity } else { 0 }
     }
 
     pub fn demand(&self) -> Demand {
@@ -388,7 +402,8 @@ impl<'b, P: Process> RequestMemory<'b, P> {
 
     /// Begins the next attempt, which takes the memory that the request has waited for.
     pub fn begin_attempt(&mut self, thread: &mut impl Thread) {
-        *self = Self { demand: self.demand, waiting_since: self.waiting_since, ..Self::new(self.budget) };
+        let Self { budget, demand, reply_len, waiting_since, .. } = *self;
+        *self = Self { demand, reply_len, waiting_since, ..Self::new(budget) };
         if let Demand::Granted(bytes) = self.demand {
             self.promise(bytes, thread, || self.budget.available());
         }

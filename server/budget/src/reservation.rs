@@ -5,7 +5,7 @@
 //!
 //! Requests grow, so half-finished ones could fill their share and wait for each other. Therefore one at a time, the *leader*, is
 //! admitted at any size. While it waits for its client and all requests are within the clients' share, the role passes on at once. So a
-//! slow client within that share delays only the replies that exceed it.
+//! slow client within that share delays only the replies that nearly fill it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -191,8 +191,9 @@ impl<P: Process> Budget<P> {
         let Some(&Entry { size, wanted }) = table.entries.get(&id) else { return false };
         let others = all.saturating_sub(wanted + table.size_of(Some(next)));
         // A crowd that asks for long replies and does not read would otherwise displace two at a time.
-        let is_long_reply = table.replies.contains(&next)
-            && table.queues[lane].waiting[&next].wanted > self.share(Share::Clients) as u64;
+        let beside_small = self.share(Share::Clients).saturating_sub(self.share(Share::SmallRequests)) as u64;
+        let is_long_reply =
+            table.replies.contains(&next) && table.queues[lane].waiting[&next].wanted > beside_small;
         let share = if is_long_reply { Share::SmallRequests } else { Share::Clients };
         let is_within_share = id != next && others <= self.share(share) as u64;
         if is_within_share {

@@ -336,6 +336,32 @@ impl<'m> Read<'m> {
     }
 }
 
+#[test]
+fn a_read_asks_for_its_length_also_after_it_has_lost_that_memory() {
+    let model = Model::full(160 * MIB, true);
+    let mut memory = RequestMemory::new(&model);
+    let len = 20 * MIB as usize;
+    for _ in 0..3 {
+        assert!(memory.plan_retry(Shortage { needed: MIB as usize }, Some(len), model.now()));
+        let Demand::Asked(bytes) = memory.demand() else { panic!("{:?}", memory.demand()) };
+        assert!((len..len + len / 16).contains(&bytes), "{bytes}");
+        memory.set_demand(Demand::Granted(bytes), model.now());
+    }
+}
+
+#[test]
+fn an_unread_reply_delays_only_those_that_nearly_fill_the_clients_share() {
+    for (mebibytes, is_queued) in [(10, false), (19, true), (40, true)] {
+        let model = Model::full(160 * MIB, true);
+        let mut unread = model.reservation(Lane::Client);
+        unread.hold(19 * MIB);
+        let mut next = model.reservation(Lane::Client);
+        next.set_reply(true);
+        next.poll(0, mebibytes * MIB, model.now(), Waker::noop());
+        assert_eq!(next.is_queued(), is_queued, "{mebibytes} MiB");
+    }
+}
+
 /// Runs a script that has written, and so blocks its thread. Returns whether it got its memory.
 fn run_script(model: &Model, size: u64) -> bool {
     let mut memory = RequestMemory::new(model);
@@ -567,6 +593,20 @@ fn what_the_console_allocates_is_no_excess_while_it_fits_its_margin() {
         model.allocate(CONSOLE_MARGIN);
         assert!(model.has_excess(0));
     }
+}
+
+#[test]
+fn an_eviction_during_a_measurement_is_not_taken_for_overhead() {
+    let model = Model::full(160 * MIB, true);
+    model.settle();
+    let mut reservation = model.reservation(Lane::Client);
+    reservation.poll(0, 20 * MIB, model.now(), Waker::noop());
+    let before = Report { now: model.now(), ..Report::default() };
+    model.step(&before, Event::Progress);
+    let limit = model.data_limit(0);
+    model.evict(UNLIMITED);
+    model.step(&before, Event::Released);
+    assert_eq!(model.data_limit(0), limit);
 }
 
 #[test]

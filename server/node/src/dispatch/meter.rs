@@ -46,6 +46,17 @@ impl Meter {
         result
     }
 
+    /// Allocates the reply that a read has waited for in one piece, so that no spare capacity displaces keys.
+    #[inline]
+    pub(super) fn allocate_reply(&self, replies: &mut Vec<u8>) {
+        let len = self.request().promised_reply(&ThisThread::default());
+        if len > 0 {
+            self.begin_exemption();
+            // The writer meets the same failure, and reports it.
+            let _ = replies.try_reserve_exact(len);
+        }
+    }
+
     /// Why the script or transaction is going to run again, if it is.
     #[inline]
     pub(super) fn restart_cause(&self) -> Option<Shortage> {

@@ -329,6 +329,10 @@ impl Batch<'_> {
         let mut most = self.env.replies_max;
         if command.spec.is_repeatable() && BUDGET.process_limit().is_some() {
             most = most.min(self.env.thread.memory.request().longest_reply());
+            // A script builds its reply elsewhere.
+            if !matches!(command.spec.handler, Handler::Script(_)) {
+                self.env.thread.memory.allocate_reply(replies);
+            }
         }
         let mut reply = reply::bounded(self.env.thread, replies, command.spec, self.session.protocol(), most)
             .attaching(attaches);
