@@ -86,10 +86,15 @@ impl Hits {
         self.best.keys().map(|(_, key)| &key[..])
     }
 
+    /// The most that [`Self::encode`] takes.
+    pub(crate) fn encoded_len(&self) -> usize {
+        8 + self.bytes - (HIT_OVERHEAD - 24) * self.best.len()
+    }
+
     /// The total, and for each hit its key, its values and its fields. Counts and lengths have 8 bytes, in little-endian order.
     pub fn encode(&self) -> Vec<u8> {
         // Doubling would exceed the reservation.
-        let mut out = Vec::with_capacity(8 + self.bytes - (HIT_OVERHEAD - 24) * self.best.len());
+        let mut out = Vec::with_capacity(self.encoded_len());
         encode_count(&mut out, self.total);
         for ((_, key), record) in &self.best {
             encode_text(&mut out, key);

@@ -133,7 +133,7 @@ impl Merge {
     fn read_shares(&mut self, timer: &Timer<'_>) -> Result<(), Halt> {
         let beside = self.bytes() - self.hits.bytes;
         let Self { selection, shards, hits, .. } = self;
-        let quota = Quota { limits: &selection.request.limits, timer, beside };
+        let quota = selection.quota(timer, beside);
         while let Some((bytes, read)) = shards.last_mut() {
             let mut decoder = Decoder(&bytes[*read..]);
             if *read == 0 {
@@ -173,7 +173,8 @@ impl Merge {
             run.push(record);
             timer.check()?;
         }
-        run.step(pipeline, Quota { limits: &request.limits, timer, beside: 0 }).map(Answer::Aggregate)
+        run.step(pipeline, Quota { limits: &request.limits, timer, beside: 0, copies: 2 })
+            .map(Answer::Aggregate)
     }
 }
 

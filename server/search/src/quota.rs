@@ -11,6 +11,8 @@ pub(crate) struct Quota<'a> {
     pub(crate) timer: &'a Timer<'a>,
     /// What the request needs apart from the rows that grow.
     pub(crate) beside: usize,
+    /// How often the rows are in memory at once. A reply is a second copy.
+    pub(crate) copies: usize,
 }
 
 impl Quota<'_> {
@@ -20,7 +22,6 @@ impl Quota<'_> {
         if bytes > self.limits.bytes {
             return Err(Error::TooLarge);
         }
-        // The reply is a second copy.
-        if self.timer.reserve(self.beside + 2 * bytes) { Ok(()) } else { Err(Error::NoMemory) }
+        if self.timer.reserve(self.beside + self.copies * bytes) { Ok(()) } else { Err(Error::NoMemory) }
     }
 }

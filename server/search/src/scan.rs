@@ -108,8 +108,9 @@ impl Found {
     }
 
     /// For the staged hits.
-    fn quota<'a>(&self, request: &'a Request, timer: &'a Timer<'a>) -> Quota<'a> {
-        Quota { limits: &request.limits, timer, beside: 2 * self.committed.bytes }
+    fn quota<'a>(&self, selection: &'a Selection, timer: &'a Timer<'a>) -> Quota<'a> {
+        let quota = selection.quota(timer, 0);
+        Quota { beside: quota.copies * self.committed.bytes, ..quota }
     }
 }
 
@@ -196,6 +197,11 @@ impl Scan {
                 }
             }
         }
+        if self.slots.is_some() && self.selection.round == Round::Rank {
+            // A shard sends its whole ranking.
+            let hits = &self.found.committed;
+            self.selection.quota(timer, hits.encoded_len()).ensure(hits.bytes)?;
+        }
         let Found { committed, staged, .. } = std::mem::take(&mut self.found);
         Ok(if self.slots.is_some() { committed } else { staged })
     }
@@ -274,7 +280,7 @@ impl Scan {
         committed.total += std::mem::take(&mut staged.total);
         while let Some((rank, record)) = staged.pop_first() {
             self.selection.join(committed, rank, record);
-            Quota { limits: &self.selection.request.limits, timer, beside: 0 }.ensure(committed.bytes)?;
+            self.selection.quota(timer, 0).ensure(committed.bytes)?;
             timer.check()?;
         }
         Ok(())

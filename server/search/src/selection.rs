@@ -17,6 +17,7 @@ use crate::pipeline::Step;
 use crate::quota::Quota;
 use crate::request::{Output, Request, Sort, Source};
 use crate::round::{Round, USED_MAX};
+use crate::timer::Timer;
 use crate::value::{Direction, SortKey, Value};
 
 pub(crate) struct Selection {
@@ -128,6 +129,12 @@ impl Selection {
         let is_grouped = steps(&request).iter().any(|step| matches!(step, Step::Group { .. }));
         let omits_fields = round == Round::Rank || is_grouped;
         Self { inputs: inputs(&request), request, round, rule, keep, omits_fields }
+    }
+
+    /// For its hits. The reply after a ranking has only a page of them, which the next round reserves.
+    pub(crate) fn quota<'a>(&'a self, timer: &'a Timer<'a>, beside: usize) -> Quota<'a> {
+        let copies = if self.round == Round::Rank { 1 } else { 2 };
+        Quota { limits: &self.request.limits, timer, beside, copies }
     }
 
     /// Whether a column is stored in the document, and only the reply needs it.

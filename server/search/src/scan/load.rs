@@ -135,7 +135,7 @@ impl<'a> Loader<'a> {
     /// Adds the document to its group, or to the hits if it is among the best.
     fn load(&self, selection: &Selection, score: f64, found: &mut Found, timer: &Timer<'_>) -> Result<()> {
         let request = self.request;
-        let quota = found.quota(request, timer);
+        let quota = found.quota(selection, timer);
         let mut record = Record { values: vec![Value::Null; request.columns.len()], ..Record::default() };
         let mut bytes = found.staged.bytes_kept(selection.keep);
         quota.ensure(bytes + record.bytes())?;

@@ -78,7 +78,7 @@ impl Scan {
         let now = store.now();
         let scoring = Scoring { scorer: request.scorer, schema: &request.schema, statistics, matcher };
         let needs_scores = request.needs_scores();
-        let quota = found.quota(request, timer);
+        let quota = found.quota(selection, timer);
         let mut ranker = Ranker { selection, tags, matcher, quota, values: Vec::new() };
         let cutoff = cutoff(selection, found).and_then(|(clause, farthest)| {
             let clause = &query.vectors[clause];

@@ -285,6 +285,24 @@ fn only_returned_hits_are_loaded() {
 }
 
 #[test]
+fn a_deep_page_reserves_its_ranking_once_and_a_shard_also_its_encoding() {
+    let world = World::new(0, 2000);
+    for slots in [None, Some(SlotSet::all())] {
+        let is_shard = slots.is_some();
+        let request = world.request("S * SORTBY n LIMIT 1500 10");
+        let peak = Cell::new(0);
+        let reserve = |bytes| {
+            peak.set(peak.get().max(bytes));
+            true
+        };
+        let mut scan = Scan::of_round(Arc::clone(&world.index), request, Round::Rank, slots);
+        let hits = scan.step(&world, &timer(Duration::MAX).reserving(&reserve)).unwrap();
+        let needed = hits.bytes + if is_shard { hits.encode().len() } else { 0 };
+        assert!((needed..needed * 3 / 2).contains(&peak.get()), "{} for {needed}", peak.get());
+    }
+}
+
+#[test]
 fn a_hit_that_changes_before_its_fetch_is_replaced() {
     for line in ["S @n:[-inf_99] SORTBY n LIMIT 0 1", "A @n:[-inf_99] LOAD * SORTBY 1 @n MAX 1"] {
         for number in [None, Some(99), Some(100)] {
