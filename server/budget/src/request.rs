@@ -280,7 +280,11 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             let state = budget.process_state();
             let is_reclaiming = state != ProcessState::Evicting && !state.is_stalled();
             let has_evicted = on_shortage == OnShortage::Evict && thread.evict(self.has_written);
-            if has_evicted || is_queued || is_reclaiming || budget.data() < least_data {
+            let has_less_data = budget.data() < least_data;
+            if has_evicted && has_less_data {
+                place.note_eviction(thread.now() + EVICTION_TIMEOUT);
+            }
+            if has_evicted || is_queued || is_reclaiming || has_less_data {
                 least_data = least_data.min(budget.data().saturating_sub(RESERVED_FROM as u64));
                 last_progress = thread.now();
             }

@@ -149,7 +149,7 @@ impl<P: Process> Budget<P> {
     pub fn reservation(&self, lane: Lane) -> Reservation<'_, P> {
         let mut table = self.reservations.table.lock();
         table.last_id += 1;
-        Reservation { budget: self, lane, id: table.last_id, unmet_since: None }
+        Reservation { budget: self, lane, id: table.last_id, unmet_since: None, evicts_until: Duration::ZERO }
     }
 
     #[inline]
@@ -272,6 +272,7 @@ pub struct Reservation<'b, P: Process> {
     lane: Lane,
     id: u64,
     unmet_since: Option<Duration>,
+    evicts_until: Duration,
 }
 
 impl<P: Process> Reservation<'_, P> {
@@ -317,7 +318,8 @@ impl<P: Process> Reservation<'_, P> {
             } else {
                 has_primary || table.entries.len() > 1
             };
-            let expects_help = may_get_help && self.lane != Lane::Running;
+            let expects_help =
+                if self.lane == Lane::Running { now < self.evicts_until } else { may_get_help };
             if controller.is_paused && more >= LARGE as u64 {
                 // Eviction goes on after the pause, and a blocked thread has a timeout of its own.
                 self.unmet_since = Some(now);
@@ -329,6 +331,11 @@ impl<P: Process> Reservation<'_, P> {
         }
         table.wakers.insert(id, waker.clone());
         Admission::Wait
+    }
+
+    /// Its thread has evicted keys. No other may reach those of its slots, so until then a stalled controller refuses it nothing.
+    pub(crate) fn note_eviction(&mut self, until: Duration) {
+        self.evicts_until = until;
     }
 
     /// Says whether the next polls ask for the memory of a read's reply.

@@ -610,6 +610,19 @@ fn an_eviction_during_a_measurement_is_not_taken_for_overhead() {
 }
 
 #[test]
+fn a_transaction_evicts_keys_that_no_other_thread_can_reach() {
+    let model = Model::with_limit(128 * MIB, true);
+    model.configure(Limits { container: 128 * MIB, ..model.limits() });
+    model.fill();
+    model.set_nothing_to_evict(true);
+    let mut memory = RequestMemory::new(&model);
+    memory.note_write();
+    // Its own eviction outlasts several steps of the controller.
+    let mut attempt = Attempt { model: &model, growth: 0 };
+    assert_eq!(memory.reserve(20 * MIB as usize, OnShortage::Evict, &mut attempt), Ok(()));
+}
+
+#[test]
 fn eviction_that_frees_nothing_stops() {
     let model = Model::full(160 * MIB, true);
     let full = model.data();
