@@ -306,7 +306,8 @@ impl<P: Process> Reservation<'_, P> {
                 self.unmet_since = None;
                 return Admission::Run;
             }
-            if self.unmet_since.is_none() {
+            let is_new = self.unmet_since.is_none();
+            if is_new {
                 budget.process.wake();
             }
             let waited = now.saturating_sub(*self.unmet_since.get_or_insert(now));
@@ -318,8 +319,9 @@ impl<P: Process> Reservation<'_, P> {
             } else {
                 has_primary || table.entries.len() > 1
             };
-            let expects_help =
-                if self.lane == Lane::Running { now < self.evicts_until } else { may_get_help };
+            // A blocked thread begins to evict only once its demand is in place.
+            let may_evict = is_new || now < self.evicts_until;
+            let expects_help = if self.lane == Lane::Running { may_evict } else { may_get_help };
             if controller.is_paused && more >= LARGE as u64 {
                 // Eviction goes on after the pause, and a blocked thread has a timeout of its own.
                 self.unmet_since = Some(now);

@@ -615,6 +615,15 @@ fn a_transaction_evicts_keys_that_no_other_thread_can_reach() {
     model.configure(Limits { container: 128 * MIB, ..model.limits() });
     model.fill();
     model.set_nothing_to_evict(true);
+    // The controller has stalled before the thread has evicted anything.
+    let mut earlier = model.reservation(Lane::Client);
+    earlier.poll(0, 30 * MIB, model.now(), Waker::noop());
+    let has_stalled = (0..5).any(|_| {
+        model.work();
+        model.process_state().is_stalled()
+    });
+    assert!(has_stalled);
+    drop(earlier);
     let mut memory = RequestMemory::new(&model);
     memory.note_write();
     // Its own eviction outlasts several steps of the controller.
