@@ -197,7 +197,8 @@ impl<P: Process> Budget<P> {
             allocated: self.process.allocated(),
             data: self.data(),
             data_limit: self.data_limit(0),
-            resident: self.measure(),
+            // Admission counts unwritten pages too, and would wait for ever if the controller did not.
+            resident: self.measure().max(self.process_limit().map_or(0, |_| committed)),
             reserved: self.reservations.size.get(),
             demand: self.demand(),
             can_evict: self.limits().evicts

@@ -38,6 +38,8 @@ struct Heap {
     /// The data that no eviction frees: stale hints of the time wheels, and the growth of values that are plain for now.
     hints: Cell<u64>,
     plain: Cell<u64>,
+    /// The parts of slabs that no block has touched.
+    unwritten: Cell<u64>,
 }
 
 /// What writes add beside their values.
@@ -66,7 +68,7 @@ impl Process for Heap {
     }
 
     fn committed(&self) -> u64 {
-        self.allocated.get() + self.idle.get() + self.sparse.get()
+        self.allocated.get() + self.idle.get() + self.sparse.get() + self.unwritten.get()
     }
 
     fn promised(&self) -> u64 {
@@ -74,7 +76,7 @@ impl Process for Heap {
     }
 
     fn resident(&self) -> u64 {
-        self.committed() + self.fixed.get()
+        self.committed() - self.unwritten.get() + self.fixed.get()
     }
 
     fn take_turnover(&self, _bytes: u64) -> bool {
@@ -629,6 +631,17 @@ fn a_transaction_evicts_keys_that_no_other_thread_can_reach() {
     // Its own eviction outlasts several steps of the controller.
     let mut attempt = Attempt { model: &model, growth: 0 };
     assert_eq!(memory.reserve(20 * MIB as usize, OnShortage::Evict, &mut attempt), Ok(()));
+}
+
+#[test]
+fn the_controller_frees_what_a_request_waits_for_also_if_it_is_not_resident() {
+    let model = Model::full(160 * MIB, true);
+    model.process.unwritten.set(model.process.fixed.get() + 8 * MIB);
+    let mut memory = RequestMemory::new(&model);
+    let mut attempt = Attempt { model: &model, growth: 0 };
+    let began = model.now();
+    assert_eq!(memory.reserve(20 * MIB as usize, OnShortage::Evict, &mut attempt), Ok(()));
+    assert!(model.now() < began + Duration::from_secs(1));
 }
 
 #[test]
