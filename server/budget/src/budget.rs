@@ -574,6 +574,12 @@ impl<P: Process> Budget<P> {
         self.controller().may_recover
     }
 
+    /// Whether a cache was a replica, loading or paused at the controller's last step. Once that has ended, a refusal is outdated.
+    pub fn was_eviction_suspended(&self) -> bool {
+        let (limits, controller) = *self.state.lock();
+        limits.evicts && (controller.is_paused || controller.data == DataState::Loading)
+    }
+
     /// Whether such a write is refused, because nothing can bring the process below the gate.
     #[inline]
     pub fn refuses_writes(&self) -> bool {

@@ -645,6 +645,18 @@ fn the_controller_frees_what_a_request_waits_for_also_if_it_is_not_resident() {
 }
 
 #[test]
+fn a_replicas_refusal_is_outdated_until_the_first_step_after_its_promotion() {
+    let model = Model::full(160 * MIB, true);
+    model.settle();
+    model.process.fixed.update(|fixed| fixed + 7 * MIB);
+    let replica = Report { now: model.now(), is_loading: true, ..Report::default() };
+    assert!((0..9).any(|_| model.step(&replica, Event::Released).is_stalled()));
+    assert!(model.refuses_writes() && model.was_eviction_suspended());
+    model.step(&Report { is_loading: false, ..replica }, Event::Progress);
+    assert!(!model.refuses_writes() && !model.was_eviction_suspended());
+}
+
+#[test]
 fn eviction_that_frees_nothing_stops() {
     let model = Model::full(160 * MIB, true);
     let full = model.data();

@@ -185,11 +185,13 @@ pub(in crate::dispatch) fn must_wait(
         return true;
     }
     if flags.contains(Flags::DENYOOM) {
-        // The backlog is about to shrink.
-        if BUDGET.refuses_writes() && BUDGET.shrinkable_backlog() > 0 && !has_waited_enough(env) {
+        let node = &env.thread.node;
+        let is_about_to_free = || {
+            BUDGET.shrinkable_backlog() > 0 || (BUDGET.was_eviction_suspended() && eviction::owns_data(node))
+        };
+        if BUDGET.refuses_writes() && is_about_to_free() && !has_waited_enough(env) {
             return true;
         }
-        let node = &env.thread.node;
         if node.effects.feed.is_on() && awaits_followers_memory(env) {
             return true;
         }
