@@ -193,12 +193,14 @@ impl<P: Process> Budget<P> {
             self.burst_until.set(0);
         }
         let committed = self.process.committed();
+        // Admission counts unwritten pages too, so a request would wait in vain if the controller did not. Otherwise those are
+        // left out, because a block that is being allocated has its pages before it is counted.
+        let awaited = if self.has_unmet_demand() { committed } else { 0 };
         let usage = Usage {
             allocated: self.process.allocated(),
             data: self.data(),
             data_limit: self.data_limit(0),
-            // Admission counts unwritten pages too, and would wait for ever if the controller did not.
-            resident: self.measure().max(self.process_limit().map_or(0, |_| committed)),
+            resident: self.measure().max(awaited),
             reserved: self.reservations.size.get(),
             demand: self.demand(),
             can_evict: self.limits().evicts

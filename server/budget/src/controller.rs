@@ -35,7 +35,7 @@ pub(crate) struct Usage {
     /// The part of that which eviction answers for.
     pub(crate) data: u64,
     pub(crate) data_limit: u64,
-    /// The kernel's figure, or the allocator's pages if those are more.
+    /// The kernel's figure. While a request waits, at least the allocator's pages.
     pub(crate) resident: u64,
     /// The size of all reservations, and what they have yet to allocate.
     pub(crate) reserved: u64,

@@ -281,7 +281,9 @@ impl<'b, P: Process> RequestMemory<'b, P> {
             let is_reclaiming = state != ProcessState::Evicting && !state.is_stalled();
             let has_evicted = on_shortage == OnShortage::Evict && thread.evict(self.has_written);
             let has_less_data = budget.data() < least_data;
-            if has_evicted && has_less_data {
+            // A round also ends at a busy slot, which is no reason to tear a request that has written.
+            let tries_again = has_evicted || (self.has_written && budget.limits().evicts);
+            if tries_again && has_less_data {
                 place.note_eviction(thread.now() + EVICTION_TIMEOUT);
             }
             if has_evicted || is_queued || is_reclaiming || has_less_data {

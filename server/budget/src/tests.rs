@@ -40,6 +40,8 @@ struct Heap {
     plain: Cell<u64>,
     /// The parts of slabs that no block has touched.
     unwritten: Cell<u64>,
+    /// A blocked thread's rounds of eviction end early.
+    has_busy_slots: Cell<bool>,
 }
 
 /// What writes add beside their values.
@@ -265,7 +267,7 @@ impl Thread for Attempt<'_> {
 
     fn evict(&mut self, _has_written: bool) -> bool {
         self.model.evict(MIB);
-        self.model.limits().evicts
+        self.model.limits().evicts && !self.model.process.has_busy_slots.get()
     }
 
     fn pause(&mut self) {
@@ -617,6 +619,7 @@ fn a_transaction_evicts_keys_that_no_other_thread_can_reach() {
     model.configure(Limits { container: 128 * MIB, ..model.limits() });
     model.fill();
     model.set_nothing_to_evict(true);
+    model.process.has_busy_slots.set(true);
     // The controller has stalled before the thread has evicted anything.
     let mut earlier = model.reservation(Lane::Client);
     earlier.poll(0, 30 * MIB, model.now(), Waker::noop());
@@ -654,6 +657,16 @@ fn a_replicas_refusal_is_outdated_until_the_first_step_after_its_promotion() {
     assert!(model.refuses_writes() && model.was_eviction_suspended());
     model.step(&Report { is_loading: false, ..replica }, Event::Progress);
     assert!(!model.refuses_writes() && !model.was_eviction_suspended());
+}
+
+#[test]
+fn a_block_that_is_being_allocated_is_not_taken_for_overhead() {
+    let model = Model::full(160 * MIB, true);
+    model.settle();
+    let limit = model.data_limit(0);
+    model.process.unwritten.set(model.process.fixed.get() + 20 * MIB);
+    model.settle();
+    assert_eq!(model.data_limit(0), limit);
 }
 
 #[test]
