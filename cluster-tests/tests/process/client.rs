@@ -50,10 +50,13 @@ mod freshness;
 mod isolation;
 mod loading;
 mod logins;
+mod model;
+mod order;
 mod pubsub;
 mod recovery;
 mod search;
 mod sentinel;
+mod slow_link;
 mod streams;
 mod transactions;
 

@@ -5,16 +5,29 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
-use nuthatch_client::{Args, Client, Command, Credentials, Effect, Error, LoadOptions, Script, cmd};
+use nuthatch_client::{
+    Args, Client, Command, Credentials, Effect, Error, ErrorKind, Frame, LoadOptions, ReadFrom, Script, cmd,
+};
 use nuthatch_harness::{Relay, Shaper};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::deployment::patient;
-use super::{Deployment, HOUR, Outcome, eventually};
+use super::slow_link::SlowLink;
+use super::{Deployment, HOUR, KEYS, Outcome, eventually};
 
 against!(standalone: small_calls_pass_a_slow_one, a_task_keeps_its_order, connections_follow_the_load,
-    a_handshake_that_hangs_fails_no_call);
+    a_handshake_that_hangs_fails_no_call, any_large_reply_is_isolated, idle_connections_are_closed,
+    a_setting_of_one_connection_is_refused);
+
+mod hung_replica {
+    against!(@test reads_leave_a_hung_replica cluster Cluster);
+}
+
+mod idle_writers {
+    against!(@test closed_connections_still_count_for_wait cluster Cluster);
+}
 
 /// Stops a direction of a connection at the word `slow` or after a megabyte, while the gate is closed.
 struct Brake {
@@ -218,5 +231,109 @@ async fn connections_follow_the_load(deployment: Deployment) -> Outcome {
     });
     join_all(Vec::from_iter(scripts)).await.into_iter().try_for_each(|result| result.map(drop))?;
     assert!(client.statistics().connections_opened <= 24, "{:?}", client.statistics());
+    Ok(())
+}
+
+async fn any_large_reply_is_isolated(deployment: Deployment) -> Outcome {
+    let link = SlowLink::to(&deployment.nodes[0]);
+    let (client, direct) = (link.builder().connect().await?, deployment.client().await);
+    for line in [
+        "GET k",
+        "GETEX k",
+        "GETDEL k",
+        "GETSET k v",
+        "SET k v get",
+        "HGETDEL h FIELDS 1 f",
+        "LPOP l",
+        "load",
+    ] {
+        direct
+            .batch((
+                cmd::set_for("k", "large", HOUR),
+                cmd::hset("h", [("f", "large")]),
+                cmd::rpush("l", ["large"]),
+            ))
+            .await?;
+        let patient = client.with_deadline(HOUR);
+        let slow = tokio::spawn(async move {
+            if line != "load" {
+                return patient.command(&Vec::from_iter(line.split(' '))).await.is_ok();
+            }
+            let options = LoadOptions::new(HOUR).stale_for(2 * HOUR);
+            patient.get_or_load("k", options, || async { Ok::<_, Error>(1) }).await.is_ok()
+        });
+        link.delay("large", Duration::from_millis(2500));
+        let mut others = JoinSet::new();
+        for _ in 0..5 {
+            let client = client.clone();
+            others.spawn(async move {
+                tokio::try_join!(biased; client.get("n"), client.incr("n"), client.get("n"), client.incr("n"))
+            });
+        }
+        for result in others.join_all().await {
+            assert!(result.is_ok(), "{line}: {result:?}");
+        }
+        assert!(slow.await?, "{line}");
+    }
+    Ok(())
+}
+
+async fn idle_connections_are_closed(deployment: Deployment) -> Outcome {
+    let client = deployment.client().await;
+    let open = || client.statistics().connections_opened - client.statistics().connections_closed;
+    small_calls(&client, 300).await;
+    try_join_all((0..10).map(|_| client.blpop(["jobs"], Duration::from_millis(100)))).await?;
+    assert!(open() > 12, "{}", open());
+    // One connection is enough for these.
+    for _ in 0..30 {
+        client.incr("n").await?;
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(open(), 1);
+    Ok(())
+}
+
+async fn closed_connections_still_count_for_wait(mut deployment: Deployment) -> Outcome {
+    deployment.add_replica();
+    for (key, replicas) in [(KEYS[0], 1), (KEYS[1], 0)] {
+        let client = deployment.client().await;
+        client.transaction([key], |_| async { Ok(cmd::incr(key)) }).await?;
+        eventually("its connection is closed", async || client.statistics().connections_closed > 0).await;
+        client.incr(KEYS[0]).await?;
+        assert_eq!(client.command(&["WAIT", "1", "500"]).await?, Frame::Integer(replicas));
+    }
+    Ok(())
+}
+
+async fn reads_leave_a_hung_replica(mut deployment: Deployment) -> Outcome {
+    deployment.add_replica();
+    let client =
+        Client::builder([deployment[0].address().to_string()]).read_from(ReadFrom::Replica).connect().await?;
+    eventually("the replica answers", async || {
+        client.get(KEYS[0]).await.is_ok() && deployment.calls(3, "get") > 0
+    })
+    .await;
+    deployment[3].signal("STOP");
+    let mut reads = JoinSet::new();
+    for number in 0..200 {
+        let client = client.clone();
+        reads.spawn(async move {
+            if number % 2 == 0 { client.get(KEYS[0]).await } else { client.batch(cmd::get(KEYS[0])).await }
+        });
+        sleep(Duration::from_millis(15)).await;
+    }
+    reads.join_all().await.into_iter().try_for_each(|read| read.map(drop))?;
+    Ok(())
+}
+
+async fn a_setting_of_one_connection_is_refused(deployment: Deployment) -> Outcome {
+    let client = deployment.client().await;
+    for setting in
+        ["NO-TOUCH ON", "no-evict on", "SETNAME a", "SETINFO LIB-NAME a", "CAPA redirect", "IMPORT-SOURCE ON"]
+    {
+        let result = client.command(&Vec::from_iter(["CLIENT"].into_iter().chain(setting.split(' ')))).await;
+        assert!(result.is_err_and(|error| matches!(error.kind(), ErrorKind::NotShared(_))), "{setting}");
+    }
+    client.command(&["CLIENT", "LIST"]).await?;
     Ok(())
 }

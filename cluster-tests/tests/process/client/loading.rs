@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
 use nuthatch_client::cmd::ExpireIf;
@@ -13,10 +13,13 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::caching::{await_hit, begin_load, load, trusting};
+use super::slow_link::SlowLink;
 use super::{Deployment, HOUR, Kind, Outcome, eventually};
 
-against!(all: a_load_never_hides_a_newer_value, many_keys_take_one_load, not_found_has_its_own_ttl);
-against!(standalone: waiting_is_bounded, the_loader_serves_while_the_cache_is_down, the_near_cache_saves_reads);
+against!(all: a_load_never_hides_a_newer_value, many_keys_take_one_load, not_found_has_its_own_ttl,
+    a_write_that_leaves_no_trace_keeps_a_load_out, a_hung_loader_blocks_no_key, a_value_can_be_stale_for_ever);
+against!(standalone: waiting_is_bounded, the_loader_serves_while_the_cache_is_down, the_near_cache_saves_reads,
+    a_cancelled_call_leaves_no_lease, a_frozen_cache_costs_one_deadline);
 
 async fn a_load_never_hides_a_newer_value(deployment: Deployment) -> Outcome {
     let (client, other) = (deployment.client().await, deployment.client().await);
@@ -41,6 +44,115 @@ async fn a_load_never_hides_a_newer_value(deployment: Deployment) -> Outcome {
     deployment.nodes.iter().for_each(|node| node.ok("CONFIG SET maxmemory-policy noeviction maxmemory 1"));
     eventually("memory is full", async || other.set("{full}x", "v").await.is_err()).await;
     assert_eq!((load(&client, "full", options, 5).await?, client.get("full").await?), (5, None));
+    Ok(())
+}
+
+async fn a_write_that_leaves_no_trace_keeps_a_load_out(deployment: Deployment) -> Outcome {
+    let (client, other) = (deployment.client().await, deployment.client().await);
+    let options = LoadOptions::new(HOUR).stale_for(HOUR).lease(HOUR).max_wait(HOUR);
+    let (finish, outdated) = begin_load(&client, "deleted", options).await;
+    other.batch((cmd::set("deleted", 2), cmd::del(["deleted"]))).await?;
+    let finish = async {
+        sleep(Duration::from_millis(200)).await;
+        finish.send(1).expect("the loader waits");
+    };
+    assert_eq!(tokio::join!(load(&client, "deleted", options, 3), finish).0?, 3, "a later call loads again");
+    assert_eq!((outdated.await??, client.get_as("deleted").await?), (1, Some(3)));
+
+    // The stale value is written again.
+    client.expire("deleted", HOUR / 2).await?;
+    let (finish, outdated) = begin_load(&client, "deleted", options).await;
+    other.run(cmd::set_for("deleted", 3, HOUR / 2)).await?;
+    finish.send(1).expect("the loader waits");
+    assert_eq!((outdated.await??, client.get_as("deleted").await?), (1, Some(3)));
+
+    let (finish, outdated) = begin_load(&client, "missing", options).await;
+    assert_eq!(client.del(&["missing"]).await?, 0);
+    finish.send(1).expect("the loader waits");
+    assert_eq!((outdated.await??, client.get("missing").await?), (1, None));
+    Ok(())
+}
+
+async fn a_cancelled_call_leaves_no_lease(deployment: Deployment) -> Outcome {
+    let link = SlowLink::to(&deployment.nodes[0]);
+    let client = link.builder().connect().await?;
+    let options = LoadOptions::new(HOUR).lease(HOUR);
+    // Afterwards the server has the scripts.
+    begin_load(&client, "other", options).await.1.abort();
+    for delay in [500, 3000, 7000].map(Duration::from_millis) {
+        eventually("no key is left", async || deployment.nodes[0].run("DBSIZE") == "0").await;
+        link.delay("EVAL", delay);
+        timeout(Duration::from_millis(200), load(&client, "k", options, 1)).await.expect_err("it is slow");
+        sleep(delay + Duration::from_secs(1)).await;
+        assert_eq!(deployment.nodes[0].run("DBSIZE"), "0", "{delay:?}");
+    }
+    Ok(())
+}
+
+async fn a_hung_loader_blocks_no_key(deployment: Deployment) -> Outcome {
+    let (client, other) = (deployment.client().await, deployment.client().await);
+    let max_wait = Duration::from_secs(2);
+    let options = LoadOptions::new(HOUR).max_wait(max_wait);
+    let _hung = begin_load(&client, "missing", options).await;
+    let patient = load(&client, "missing", options.max_wait(HOUR), 3);
+    assert_eq!(tokio::try_join!(load(&client, "missing", options, 2), patient)?, (2, 2));
+    assert_eq!(other.get_as("missing").await?, Some(2));
+
+    // The first loader is only slow. The second, which hangs too, keeps the others from loading.
+    let options = options.stale_for(HOUR);
+    other.run(cmd::set_for("stale", 1, HOUR / 2)).await?;
+    let (finish, slow) = begin_load(&client, "stale", options).await;
+    sleep(max_wait).await;
+    let _hung = timeout(10 * max_wait, begin_load(&other, "stale", options)).await?;
+    assert_eq!(load(&other, "stale", options.max_wait(HOUR / 60), 9).await?, 1);
+    finish.send(2).expect("the loader waits");
+    assert_eq!((slow.await??, other.get_as("stale").await?), (2, Some(2)));
+
+    other.expire("stale", HOUR / 2).await?;
+    let _hung = begin_load(&client, "stale", options).await;
+    eventually("it is refreshed", async || load(&other, "stale", options, 3).await.is_ok_and(|n| n == 3))
+        .await;
+    assert_eq!(client.get_as("stale").await?, Some(3));
+    Ok(())
+}
+
+async fn a_value_can_be_stale_for_ever(deployment: Deployment) -> Outcome {
+    let client = deployment.client().await;
+    for (key, ttl) in [("hour", HOUR), ("ever", Duration::MAX)] {
+        let options = LoadOptions::new(ttl).stale_for(Duration::MAX);
+        for (client, value) in [(&client, 1), (&client, 2), (&client.cached(), 3)] {
+            assert_eq!(load(client, key, options, value).await?, 1);
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+    Ok(())
+}
+
+async fn a_frozen_cache_costs_one_deadline(deployment: Deployment) -> Outcome {
+    let (server, deadline) = (&deployment.nodes[0], Duration::from_millis(500));
+    let options = LoadOptions::new(HOUR);
+    for (round, (options, freezes_first)) in
+        [(options.fall_back(), true), (options, true), (options, false)].into_iter().enumerate()
+    {
+        let client = deployment.client().await.with_deadline(deadline);
+        let frozen_at = Mutex::new(None);
+        let freeze = || {
+            server.signal("STOP");
+            frozen_at.lock().get_or_insert_with(Instant::now);
+        };
+        if freezes_first {
+            freeze();
+        }
+        let query = |ids: Vec<i64>| {
+            freeze();
+            std::future::ready(Ok::<_, Infallible>(ids.into_iter().map(|id| (id, id))))
+        };
+        let found = client.get_or_load_many(0..3000, |id| format!("{round}:{id}"), options, query).await;
+        let waited = frozen_at.lock().expect("it is frozen").elapsed();
+        server.signal("CONT");
+        assert!(waited < deadline * 3 / 2, "round {round} took {waited:?}");
+        assert_eq!(found.ok().map(|found| found.len()), (round != 1).then_some(3000));
+    }
     Ok(())
 }
 
