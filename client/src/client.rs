@@ -6,10 +6,12 @@ pub(crate) mod builder;
 pub(crate) mod call;
 mod commands;
 mod documents;
+mod exchange;
 pub(crate) mod freshness;
 pub(crate) mod pipeline;
 mod primaries;
 mod scan;
+mod scope;
 pub(crate) mod settings;
 pub(crate) mod transaction;
 pub(crate) mod typed;
@@ -28,12 +30,12 @@ use self::builder::Builder;
 use self::freshness::Freshness;
 use self::pipeline::Pipeline;
 use self::settings::{DefaultDurability, Settings};
-use self::wait::Writers;
 use crate::backoff::after;
 use crate::command::Command;
 use crate::error::{Effect, Error, ErrorKind};
 use crate::events::ConnectionEvent;
 use crate::load::Flights;
+use crate::order::Order;
 use crate::request::Request;
 use crate::snapshot::Snapshot;
 use crate::statistics::{Counters, Statistics};
@@ -43,7 +45,7 @@ use crate::topology::Cluster;
 /// What the clones of a client share besides the cluster.
 pub(crate) struct State {
     durability: DefaultDurability,
-    writers: Writers,
+    pub(crate) order: Order,
     pub(crate) flights: Flights,
     pub(crate) hubs: Hubs,
     #[cfg(feature = "near-cache")]
@@ -92,7 +94,7 @@ impl Client {
         let options = cluster.options();
         let state = State {
             durability: DefaultDurability::new(options.durability),
-            writers: Writers::default(),
+            order: Order::new(),
             flights: Flights::default(),
             hubs: Hubs::default(),
             #[cfg(feature = "near-cache")]
@@ -112,7 +114,7 @@ impl Client {
     /// Runs any command, its name first, at the owner of its first key, or at any node if it has none. An error reply
     /// is an [`Error`].
     ///
-    /// Commands that change the connection (`SELECT`, `MULTI`, `SUBSCRIBE`...) or do not have exactly one reply
+    /// Commands that change the connection (`SELECT`, `MULTI`, `CLIENT SETNAME`...) or do not have exactly one reply
     /// (`UNSUBSCRIBE`, `SYNC`...) are refused: others use the connection too.
     ///
     /// Three kinds get special treatment:
@@ -123,13 +125,13 @@ impl Client {
     ///   confirms one particular write.
     #[doc = call_errors!()]
     pub async fn command(&self, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
-        self.execute(&Request::new(arguments)?).await
+        self.execute(Request::new(arguments)?).await
     }
 
     /// Runs a command at that node, known or not, and follows no redirection.
     #[doc = call_errors!()]
     pub async fn command_at(&self, address: &str, arguments: &[impl AsRef<[u8]>]) -> Result<Frame, Error> {
-        self.execute_at(&Request::new(arguments)?, self.cluster.node(address)).await
+        self.execute_at(Request::new(arguments)?, self.cluster.node(address)).await
     }
 
     /// The addresses of the nodes that own slots, as far as is known.
@@ -177,10 +179,7 @@ impl Client {
     /// Runs a typed command from [`cmd`](crate::cmd).
     #[doc = call_errors!()]
     pub async fn run<T>(&self, command: Command<T>) -> Result<T, Error> {
-        match &command.request {
-            Ok(request) => self.execute(request).await.and_then(command.parse),
-            Err(error) => Err(error.clone()),
-        }
+        self.execute(command.request?).await.and_then(command.parse)
     }
 
     /// What happens to the connections of this client and its clones from now on. The stream ends with the last clone.
@@ -207,18 +206,9 @@ impl Client {
         after(self.settings.deadline)
     }
 
-    /// Waits until a lazy client knows what kind of deployment it has.
-    pub(crate) async fn discovered(&self) -> Result<(), Error> {
-        if self.cluster.is_discovered() {
-            Ok(())
-        } else {
-            Box::pin(self.cluster.discover(self.deadline())).await
-        }
-    }
-
     /// Nothing is cached without the feature.
     #[cfg(not(feature = "near-cache"))]
-    pub(crate) fn invalidate_after(&self, _: &Request) -> Option<()> {
+    fn invalidation<'a>(&self, _: impl Iterator<Item = &'a Request>) -> Option<crate::order::OnEnd> {
         None
     }
 }

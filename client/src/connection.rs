@@ -9,9 +9,8 @@ pub(crate) mod wire;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
-use std::thread::ThreadId;
 
 use bytes::Bytes;
 use nuthatch_proto::resp::Frame;
@@ -20,16 +19,14 @@ use tokio::time::{Instant, timeout_at};
 
 use self::session::Session;
 use self::wire::Wire;
+use crate::changes::Changes;
 use crate::credentials::Credentials;
 use crate::error::ErrorKind;
 use crate::events::Events;
+use crate::lock;
 use crate::options::Options;
+use crate::order::{Caller, Hold};
 use crate::statistics::Counters;
-
-/// No invariant of this crate spans a panic under a lock, so poisoning is ignored.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// What all connections of a client share.
 #[derive(Debug)]
@@ -41,6 +38,7 @@ pub(crate) struct Environment {
     /// Asks for a refresh although nothing has failed.
     pub(crate) routine: Notify,
     pub(crate) events: Events,
+    pub(crate) changes: Changes,
     /// Whether other nodes can tell of a failover.
     pub(crate) clustered: AtomicBool,
     /// Whether members of the single layout are used as standalone servers.
@@ -53,18 +51,17 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) fn new(options: Options) -> Arc<Self> {
-        let (counters, hint, routine, events, clustered, latest_login, bursts) = Default::default();
-        let hides_cluster = AtomicBool::new(options.sentinel.is_some());
         Arc::new(Self {
+            hides_cluster: AtomicBool::new(options.sentinel.is_some()),
             options,
-            counters,
-            hint,
-            routine,
-            events,
-            clustered,
-            hides_cluster,
-            latest_login,
-            bursts,
+            counters: Counters::default(),
+            hint: Notify::new(),
+            routine: Notify::new(),
+            events: Events::default(),
+            changes: Changes::default(),
+            clustered: AtomicBool::new(false),
+            latest_login: Mutex::default(),
+            bursts: AtomicU64::new(0),
         })
     }
 
@@ -80,22 +77,6 @@ impl Environment {
 
     pub(crate) fn latest_login(&self) -> Option<Credentials> {
         lock(&self.latest_login).clone()
-    }
-}
-
-/// The task that makes a call, or the thread if the call runs outside any task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Caller {
-    Task(tokio::task::Id),
-    Thread(ThreadId),
-}
-
-impl Caller {
-    pub(crate) fn current() -> Self {
-        match tokio::task::try_id() {
-            Some(id) => Self::Task(id),
-            None => Self::Thread(std::thread::current().id()),
-        }
     }
 }
 
@@ -119,14 +100,14 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Whether a read was failed so that it can leave a blocked connection.
+    /// Whether the request is to go to another connection of the same node.
     pub(crate) fn is_held_up(&self) -> bool {
         self.kind == held_up()
     }
 }
 
 /// Encoded commands that are written in one piece.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Payload {
     pub(crate) bytes: Bytes,
     pub(crate) replies: usize,
@@ -140,6 +121,9 @@ pub(crate) struct Payload {
     pub(crate) is_movable: bool,
     /// Whose order it is part of.
     pub(crate) caller: Option<Caller>,
+    pub(crate) hold: Option<Hold>,
+    /// Dropped at the first reply.
+    pub(crate) started: Option<oneshot::Sender<()>>,
 }
 
 impl Payload {
@@ -152,6 +136,8 @@ impl Payload {
             outlasts_stall: false,
             is_movable: false,
             caller: None,
+            hold: None,
+            started: None,
         }
     }
 }
@@ -174,12 +160,29 @@ impl Exchange {
     pub(crate) fn failed(kind: ErrorKind, unsent: bool) -> Self {
         Self::new(Vec::new(), Err(Failure { kind, unsent }))
     }
+
+    pub(crate) fn is_unsent(&self) -> bool {
+        self.last.as_ref().is_err_and(|failure| failure.unsent)
+    }
 }
 
-/// Receives a connection's pushes, in order with its replies.
+/// A connection that has ended, with the writes that its server may still run.
+pub(crate) struct Unanswered {
+    pub(crate) wire: Wire,
+    pub(crate) holds: Vec<Hold>,
+}
+
+/// Receives a connection's invalidations, in order with its replies.
 pub(crate) trait Observer: Send + Sync {
-    fn pushed(&self, push: &[Frame]);
-    fn closed(&self);
+    /// Null stands for all keys.
+    fn invalidate(&self, keys: &Frame);
+    fn closed(&self) {}
+}
+
+impl Observer for Arc<Environment> {
+    fn invalidate(&self, keys: &Frame) {
+        self.changes.invalidate(keys);
+    }
 }
 
 #[derive(Debug)]
@@ -191,6 +194,7 @@ struct Envelope {
 
 impl Envelope {
     fn refuse(self, kind: ErrorKind) {
+        drop(self.payload);
         // The caller may be gone.
         let _ = self.answer.send(Exchange::failed(kind, true));
     }
@@ -264,6 +268,7 @@ impl Shared {
 /// A connection, established or on its way. Dropping it closes it.
 #[derive(Debug)]
 pub(crate) struct Connection {
+    pub(crate) id: u64,
     shared: Arc<Shared>,
     /// Lines up the callers that found the queue full.
     line: tokio::sync::Mutex<()>,
@@ -272,13 +277,15 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn spawn(
-        environment: &Arc<Environment>,
+    /// Returns the connection, and the future that serves it.
+    pub(crate) fn new(
+        environment: Arc<Environment>,
         connect: impl Future<Output = Result<Wire, ErrorKind>> + Send + 'static,
         observer: Option<Box<dyn Observer>>,
-    ) -> Self {
+    ) -> (Self, impl Future<Output = Option<Unanswered>> + Send + 'static) {
+        static IDS: AtomicU64 = AtomicU64::new(0);
         let shared = Arc::new(Shared {
-            environment: Arc::clone(environment),
+            environment,
             queue: Mutex::default(),
             health: Arc::new(Health {
                 open: AtomicBool::new(true),
@@ -287,8 +294,9 @@ impl Connection {
             login: Mutex::default(),
             space: Notify::new(),
         });
-        tokio::spawn(Session::new(Arc::clone(&shared), observer).run(connect));
-        Self { shared, line: tokio::sync::Mutex::default(), writes: AtomicU64::new(0) }
+        let session = Session::new(Arc::clone(&shared), observer).run(connect);
+        let id = IDS.fetch_add(1, Ordering::Relaxed);
+        (Self { id, shared, line: tokio::sync::Mutex::default(), writes: AtomicU64::new(0) }, session)
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -315,12 +323,23 @@ impl Connection {
 
     /// Sends a payload and waits for its replies. If the future is dropped while the payload is queued, it is not sent.
     pub(crate) async fn call(&self, payload: Payload, deadline: Instant) -> Exchange {
+        self.call_then(payload, deadline, || ()).await
+    }
+
+    /// Like [`Self::call`], and says when the payload has its place in the queue.
+    pub(crate) async fn call_then(
+        &self,
+        payload: Payload,
+        deadline: Instant,
+        queued: impl FnOnce(),
+    ) -> Exchange {
         let (answer, answered) = oneshot::channel();
         if let Some(envelope) = self.offer(Envelope { payload, deadline, answer })
             && Box::pin(timeout_at(deadline, self.wait_for_space(envelope))).await.is_err()
         {
             return Exchange::failed(ErrorKind::Deadline, true);
         }
+        queued();
         answered.await.unwrap_or_else(|_| Exchange::failed(shutting_down(), false))
     }
 
@@ -374,8 +393,8 @@ impl Drop for Connection {
     }
 }
 
-fn held_up() -> ErrorKind {
-    ErrorKind::Lost("an earlier request blocks it".into())
+pub(crate) fn held_up() -> ErrorKind {
+    ErrorKind::Lost("it is blocked, or was refused".into())
 }
 
 fn shutting_down() -> ErrorKind {

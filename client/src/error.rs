@@ -84,13 +84,12 @@ impl Error {
     }
 
     pub(crate) fn overtaken(self) -> Self {
-        let message =
-            format!("{}; not retried, because a later command of the batch may have run", self.kind);
+        let message = format!("{}; not retried, because a later command may have run", self.kind);
         Self { overtaken: true, ..self.described(&message) }
     }
 
-    /// Whether this command of a batch was not retried only because it would then have run after a later one. If their order
-    /// does not matter, send it again.
+    /// Whether this command was not retried only because it would then have run after a later one of its batch or task. If
+    /// their order does not matter, send it again.
     pub fn is_overtaken(&self) -> bool {
         self.overtaken
     }

@@ -48,6 +48,7 @@ mod atomicity;
 mod backoff;
 mod batch;
 mod blocking;
+mod changes;
 mod client;
 pub mod cmd;
 mod command;
@@ -67,6 +68,7 @@ mod near_cache;
 mod node;
 pub mod nodes;
 mod options;
+mod order;
 mod pool;
 mod reply;
 mod request;
@@ -81,6 +83,7 @@ mod subscription;
 mod tool_address;
 mod topology;
 mod trace;
+mod writers;
 
 pub use args::{ArgList, Args, Pair, PairList, ToArg};
 pub use batch::Batch;
@@ -118,6 +121,11 @@ pub use subscription::{Event, Message, Subscription};
 #[cfg(feature = "flags")]
 #[doc(hidden)]
 pub use tool_address::ToolAddress;
+
+/// No invariant of this crate spans a panic under a lock, so poisoning is ignored.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
 
 /// What [`Builder::tls`] needs.
 pub mod tls {

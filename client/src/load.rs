@@ -4,9 +4,11 @@
 //! never gets the result of a load that was invalidated before the call. Where no lease can be had, tasks share only loads that
 //! began after their calls.
 
+mod cache;
 mod flight;
 mod lease;
 mod miss;
+mod tracking;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -17,8 +19,8 @@ use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
 use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
-use tokio::time::Instant;
 
+use self::cache::Cache;
 pub(crate) use self::flight::Flights;
 use self::lease::lease_key;
 use self::miss::{Cause, Miss, resolve};
@@ -32,6 +34,8 @@ use crate::{Client, Error, FromReply, ToArg, cmd};
 const NOT_FOUND: Bytes = Bytes::from_static(b"\xffnuthatch:not-found:1");
 /// How many keys of one call have a command under way, so that each command has its whole deadline.
 const KEYS_AT_ONCE: usize = 512;
+/// Far less than the longest lifetime, so that a value is fresh at first.
+const STALE_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// How [`Client::get_or_load`] caches a value.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +80,7 @@ impl LoadOptions {
 
     /// Keeps the value this much longer. During that time one caller reloads it, and the others get the old value at once.
     pub fn stale_for(self, period: Duration) -> Self {
-        Self { stale_for: period, ..self }
+        Self { stale_for: period.min(STALE_MAX), ..self }
     }
 
     /// How long others wait after the loading process has died; 5 seconds by default. A live process renews its lease, so
@@ -85,7 +89,8 @@ impl LoadOptions {
         Self { lease: lease.max(Duration::from_millis(3)), ..self }
     }
 
-    /// How long a caller waits for the loads of others before it runs its own loader; 30 seconds by default.
+    /// How long a caller waits for the loads of others before it runs its own loader; 30 seconds by default. A stale value
+    /// gets another loader after this long, too. The first load to finish is stored.
     pub fn max_wait(self, max_wait: Duration) -> Self {
         Self { max_wait, ..self }
     }
@@ -159,8 +164,8 @@ impl Client {
         load: impl FnOnce() -> F,
     ) -> Result<T, LoadError<E>> {
         let key = encode(key)?;
-        let began = Instant::now();
-        let cause = match self.look_up(&key, options).await? {
+        let cache = Cache::new(self, options);
+        let cause = match self.look_up(&cache, &key).await? {
             Ok(value) => match convert(&value) {
                 Ok(Some(value)) => return Ok(value),
                 Ok(None) | Err(_) => Cause::Unusable(value),
@@ -169,8 +174,7 @@ impl Client {
         };
         let is_usable = |value: &Bytes| matches!(convert::<T>(value), Ok(Some(_)));
         let load = async { Ok(encode(load().await.map_err(LoadError::Loader)?)?) };
-        let value =
-            Box::pin(load_one(Miss::new(self, 0, key, options, began, cause), is_usable, load)).await?;
+        let value = Box::pin(load_one(Miss::new(&cache, 0, key, cause), is_usable, load)).await?;
         Ok(T::from_reply(Frame::Bulk(value))?)
     }
 
@@ -185,8 +189,8 @@ impl Client {
         load: impl FnOnce() -> F,
     ) -> Result<Option<T>, LoadError<E>> {
         let key = encode(key)?;
-        let began = Instant::now();
-        let cause = match self.look_up(&key, options).await? {
+        let cache = Cache::new(self, options);
+        let cause = match self.look_up(&cache, &key).await? {
             Ok(value) => match convert(&value) {
                 Ok(value) => return Ok(value),
                 Err(_) => Cause::Unusable(value),
@@ -195,8 +199,7 @@ impl Client {
         };
         let is_usable = |value: &Bytes| convert::<T>(value).is_ok();
         let load = async { Ok(encode_found(load().await.map_err(LoadError::Loader)?)?) };
-        let value =
-            Box::pin(load_one(Miss::new(self, 0, key, options, began, cause), is_usable, load)).await?;
+        let value = Box::pin(load_one(Miss::new(&cache, 0, key, cause), is_usable, load)).await?;
         Ok(convert(&value)?)
     }
 
@@ -237,10 +240,10 @@ impl Client {
         L: IntoIterator<Item = (I, T)>,
         F: Future<Output = Result<L, E>>,
     {
-        let began = Instant::now();
+        let cache = Cache::new(self, options);
         let ids = distinct(ids);
         let keys = ids.iter().map(|id| encode(key_of(id))).collect::<Result<Vec<_>, _>>()?;
-        let lookups = in_parallel(keys.iter().map(|key| self.look_up(key, options)).collect()).await;
+        let lookups = in_parallel(keys.iter().map(|key| self.look_up(&cache, key)).collect()).await;
         let mut found = HashMap::new();
         let mut misses = Vec::new();
         for (index, (key, lookup)) in keys.into_iter().zip(lookups).enumerate() {
@@ -254,7 +257,7 @@ impl Client {
                 },
                 Err(cause) => cause,
             };
-            misses.push(Miss::new(self, index, key, options, began, cause));
+            misses.push(Miss::new(&cache, index, key, cause));
         }
         let load_indices = |indices: Vec<usize>| {
             let wanted = Vec::from_iter(indices.into_iter().map(|index| ids[index].clone()));
@@ -279,11 +282,12 @@ impl Client {
     }
 
     /// The fresh value of a key, or why there is none.
-    async fn look_up(&self, key: &Bytes, options: LoadOptions) -> Result<Result<Bytes, Cause>, Error> {
+    async fn look_up(&self, cache: &Cache<'_>, key: &Bytes) -> Result<Result<Bytes, Cause>, Error> {
+        let options = &cache.options;
         if options.fall_back && self.is_down(key) {
             return Ok(Err(Cause::CacheDown));
         }
-        match self.fresh_value(key, options.stale_for).await {
+        match cache.ask(key, || self.fresh_value(key, options.stale_for)).await {
             Ok(value) => Ok(value.ok_or(Cause::Absent)),
             Err(_) if options.fall_back => Ok(Err(Cause::CacheDown)),
             Err(error) => Err(error),
@@ -310,8 +314,7 @@ impl Client {
         #[cfg(feature = "near-cache")]
         if self.settings.cached
             && self.cluster.is_discovered()
-            && let Some(read) =
-                self.read_cached(&cmd::get(key).request?, self.deadline()).await.transpose()?
+            && let Some(read) = self.read_with_expiry(cmd::get(key).request?).await.transpose()?
         {
             let value = Option::from_reply(read.reply.clone())?;
             return Ok(value.filter(|_| read.key_expires.is_none_or(|at| at >= after(stale_for))));

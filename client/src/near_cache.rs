@@ -12,9 +12,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nuthatch_proto::command_table::{self, CommandSpec, DataCommand as C, Flags, Group, Handler};
+use nuthatch_proto::command_table::{CommandSpec, DataCommand as C, Flags, Group, Handler};
 use nuthatch_proto::resp::Frame;
-use nuthatch_proto::resp::args::OwnedArgs;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use tokio::sync::OnceCell;
@@ -22,9 +21,11 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, timeout_at};
 
 use crate::backoff::after;
-use crate::connection::{Connection, Environment, Observer, Payload, Status, lock};
+use crate::connection::{Connection, Environment, Observer, Payload, Status};
+use crate::lock;
 use crate::node::{Node, Profile};
 use crate::options::NearCache;
+use crate::order::{OnEnd, Ticket};
 use crate::request::{Class, Request};
 use crate::{Args, Client, Effect, Error, ErrorKind};
 
@@ -233,44 +234,18 @@ struct Invalidations {
 }
 
 impl Observer for Invalidations {
-    fn pushed(&self, push: &[Frame]) {
-        let (Some(store), [kind, keys]) = (self.store.upgrade(), push) else { return };
-        match (kind.as_text(), keys.as_elements()) {
-            (Some("invalidate"), Some(keys)) => {
-                store.environment.counters.cache_invalidations.add(keys.len());
-                keys.iter().filter_map(Frame::as_bytes).for_each(|key| store.remove(key));
-            }
-            // Null stands for all keys.
-            (Some("invalidate"), None) => self.closed(),
-            _ => {}
-        }
+    fn invalidate(&self, keys: &Frame) {
+        let (Some(store), Some(keys)) = (self.store.upgrade(), keys.as_elements()) else {
+            return self.closed();
+        };
+        store.environment.counters.cache_invalidations.add(keys.len());
+        keys.iter().filter_map(Frame::as_bytes).for_each(|key| store.remove(key));
     }
 
     fn closed(&self) {
         if let Some(store) = self.store.upgrade() {
             store.retain(|entry| entry.source.id != self.source);
         }
-    }
-}
-
-/// Drops the keys of a write from the cache when the write has ended, so that its caller reads it back even if the
-/// server's invalidation is still on its way.
-pub(crate) struct InvalidateOnDrop<'a> {
-    store: &'a Store,
-    request: &'a Request,
-}
-
-impl Drop for InvalidateOnDrop<'_> {
-    fn drop(&mut self) {
-        let Some(spec) = self.request.spec else {
-            return self.request.words().nth(1).into_iter().for_each(|key| self.store.remove(key));
-        };
-        if matches!(spec.handler, Handler::Keyspace(_)) {
-            return self.store.retain(|_| false);
-        }
-        let owned: OwnedArgs = self.request.words().collect();
-        let keys = command_table::keys(spec, owned.as_args()).into_iter().flatten();
-        keys.filter_map(|position| owned.as_args().get(position)).for_each(|key| self.store.remove(key));
     }
 }
 
@@ -323,26 +298,72 @@ impl Client {
         client
     }
 
-    pub(crate) fn invalidate_after<'a>(&'a self, request: &'a Request) -> Option<InvalidateOnDrop<'a>> {
-        let store = self.state.cache.get().filter(|_| request.writes)?;
-        Some(InvalidateOnDrop { store, request })
+    /// Drops the keys of writes from the cache, so that their caller reads them back even if the server's invalidation is still on its way.
+    pub(crate) fn invalidation<'a>(&self, writes: impl Iterator<Item = &'a Request>) -> Option<OnEnd> {
+        let mut writes = writes.peekable();
+        let store = Arc::clone(self.state.cache.get().filter(|_| writes.peek().is_some())?);
+        let mut keys = Vec::new();
+        for write in writes {
+            if write.spec.is_some_and(|spec| matches!(spec.handler, Handler::Keyspace(_))) {
+                return Some(Box::new(move || store.retain(|_| false)));
+            }
+            keys.extend(write.keys().into_iter().map(Bytes::copy_from_slice));
+        }
+        Some(Box::new(move || keys.iter().for_each(|key| store.remove(key))))
     }
 
-    /// The result from the cache or through it.
-    pub(crate) async fn read_cached(&self, request: &Request, deadline: Instant) -> Fetched {
-        let (store, key) = (self.state.cache.get()?, cacheable(request)?);
-        if self
+    /// The cache and the key, if the cache may answer.
+    fn cache_for<'a>(&'a self, request: &'a Request) -> Option<(&'a Arc<Store>, &'a [u8])> {
+        let store = self.state.cache.get()?;
+        let is_allowed = self
             .freshness
             .as_ref()
-            .is_some_and(|freshness| !freshness.allows_cache(store.limits.max_staleness))
-        {
-            return None;
-        }
+            .is_none_or(|freshness| freshness.allows_cache(store.limits.max_staleness));
+        Some((store, cacheable(request).filter(|_| is_allowed)?))
+    }
+
+    /// A hit that needs no place in the order, because the task has no other call.
+    pub(crate) async fn instant_hit(&self, request: &Request) -> Option<Arc<Read>> {
+        let (store, key) = self.cache_for(request).filter(|_| self.state.order.is_idle())?;
+        let read = store.lookup(key, request, &self.cluster.target(request.slot))?;
+        self.counters().cache_hits.add(1);
         // A loop of hits must not starve timers, or the task that receives invalidations.
         consume_budget().await;
+        Some(read)
+    }
+
+    /// Like [`Self::read_cached`], as a call of its own.
+    pub(crate) async fn read_with_expiry(&self, request: Request) -> Fetched {
+        if let Some(read) = self.instant_hit(&request).await {
+            return Some(Ok(read));
+        }
+        let (client, scope) = (self.clone(), self.scope(&request));
+        let read = |ticket| async move { client.read_cached(&request, &ticket, client.deadline()).await };
+        self.state.order.run(scope, read).await
+    }
+
+    /// The result from the cache or through it, after the task's earlier writes.
+    pub(crate) async fn read_cached(&self, request: &Request, ticket: &Ticket, deadline: Instant) -> Fetched {
+        let (store, key) = self.cache_for(request)?;
+        ticket.turn_alone(deadline).await?;
+        let fetched = self.read_through(store, key, request, deadline).await;
+        if fetched.is_none() {
+            ticket.wait_alone();
+        }
+        fetched
+    }
+
+    async fn read_through(
+        &self,
+        store: &Arc<Store>,
+        key: &[u8],
+        request: &Request,
+        deadline: Instant,
+    ) -> Fetched {
         let node = self.cluster.target(request.slot);
         if let Some(read) = store.lookup(key, request, &node) {
             self.counters().cache_hits.add(1);
+            consume_budget().await;
             return Some(Ok(read));
         }
         self.counters().cache_misses.add(1);

@@ -3,8 +3,10 @@
 //! Ordinary commands share a [`Pool`] per [`Profile`]. Commands that block a connection or keep state on it lease
 //! one of their own. Every connection gets its profile in the handshake, so a setting survives reconnection.
 
+mod fence;
+
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -14,9 +16,11 @@ use tokio::time::{Instant, timeout_at};
 use crate::backoff::{Backoff, after};
 pub(crate) use crate::connection::wire::Profile;
 use crate::connection::wire::Wire;
-use crate::connection::{Caller, Connection, Environment, Observer, lock};
+use crate::connection::{Connection, Environment, Observer};
 use crate::error::ErrorKind;
 use crate::events::ConnectionEvent;
+use crate::lock;
+use crate::order::{Caller, Turn};
 use crate::pool::{Access, Assignment, Need, Pool};
 
 /// How many leased connections stay open for reuse.
@@ -55,13 +59,23 @@ pub(crate) struct Purpose {
     pub(crate) blocking: bool,
 }
 
+/// A leased connection between its leases.
+#[derive(Debug)]
+struct Idle {
+    purpose: Purpose,
+    connection: Arc<Connection>,
+    /// Whether it was leased since the node last shrank.
+    is_used: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Node {
+    this: Weak<Self>,
     address: Arc<str>,
     environment: Arc<Environment>,
     /// By profile.
     pools: [Pool; Profile::COUNT],
-    idle: Mutex<Vec<(Purpose, Arc<Connection>)>>,
+    idle: Mutex<Vec<Idle>>,
     leases: Arc<Semaphore>,
     all: Mutex<Vec<Weak<Connection>>>,
     status: Arc<Status>,
@@ -70,11 +84,14 @@ pub(crate) struct Node {
     pub(crate) demoted: AtomicBool,
     /// A refresh has seen it as a standalone primary.
     pub(crate) was_primary: AtomicBool,
+    /// The slot map had it as a primary, and no longer has.
+    pub(crate) is_replaced: AtomicBool,
 }
 
 impl Node {
     pub(crate) fn new(address: &Arc<str>, environment: &Arc<Environment>) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             address: Arc::clone(address),
             environment: Arc::clone(environment),
             pools: Default::default(),
@@ -85,6 +102,7 @@ impl Node {
             quarantined_until: Mutex::default(),
             demoted: AtomicBool::new(false),
             was_primary: AtomicBool::new(false),
+            is_replaced: AtomicBool::new(false),
         })
     }
 
@@ -93,8 +111,14 @@ impl Node {
     }
 
     /// The shared connection for a call.
-    pub(crate) fn assign(&self, profile: Profile, caller: Caller, access: Access) -> Assignment<'_> {
-        self.pools[profile as usize].assign(caller, access, &|need| self.open_shared(profile, need))
+    pub(crate) fn assign(
+        &self,
+        profile: Profile,
+        caller: Caller,
+        access: Access,
+        turn: &Turn,
+    ) -> Option<Assignment<'_>> {
+        self.pools[profile as usize].assign(caller, access, turn, &|need| self.open_shared(profile, need))
     }
 
     /// A shared connection for the client's own commands.
@@ -113,26 +137,37 @@ impl Node {
             return None;
         }
         let mut limit = self.environment.options.connect_timeout;
-        if need == Need::Growth {
+        // A load that cannot be tracked is only not stored.
+        if need == Need::Growth || profile == Profile::Tracking {
             limit = limit.min(GROWTH_TIMEOUT + 4 * *lock(&self.status.connect_time));
         }
-        Some(self.spawn(self.connect_within(profile, limit), None))
+        let observer = (profile == Profile::Tracking).then(|| Box::new(Arc::clone(&self.environment)) as _);
+        Some(self.spawn(self.connect_within(profile, limit), observer))
+    }
+
+    /// Gives up the connections that had no call since the last time. Each pool keeps one.
+    pub(crate) fn shrink(&self) -> Vec<Arc<Connection>> {
+        let mut idle = lock(&self.idle);
+        let unused = idle.extract_if(.., |idle| !std::mem::take(&mut idle.is_used));
+        let mut unused = Vec::from_iter(unused.map(|idle| idle.connection));
+        unused.extend(self.pools.iter().flat_map(Pool::shrink));
+        unused
     }
 
     /// A connection for the caller alone, or none if too many are in use until the deadline.
     pub(crate) async fn lease(self: &Arc<Self>, purpose: Purpose, deadline: Instant) -> Option<Lease> {
         let permit = timeout_at(deadline, Arc::clone(&self.leases).acquire_owned()).await.ok()?.ok()?;
         let mut idle = lock(&self.idle);
-        idle.retain(|(_, connection)| connection.is_open());
-        let connection = match idle.iter().rposition(|(of, _)| *of == purpose) {
-            Some(at) => idle.remove(at).1,
+        idle.retain(|idle| idle.connection.is_open());
+        let connection = match idle.iter().rposition(|idle| idle.purpose == purpose) {
+            Some(at) => idle.remove(at).connection,
             None => self.open(purpose.profile, None),
         };
         Some(Lease {
             node: Arc::clone(self),
             purpose,
             connection,
-            reusable: AtomicBool::new(false),
+            users: AtomicIsize::new(1),
             _permit: permit,
         })
     }
@@ -195,7 +230,14 @@ impl Node {
         connect: impl Future<Output = Result<Wire, ErrorKind>> + Send + 'static,
         observer: Option<Box<dyn Observer>>,
     ) -> Arc<Connection> {
-        let connection = Arc::new(Connection::spawn(&self.environment, connect, observer));
+        let (connection, session) = Connection::new(Arc::clone(&self.environment), connect, observer);
+        let node = Weak::clone(&self.this);
+        tokio::spawn(async move {
+            if let Some(unanswered) = session.await {
+                Box::pin(fence::fence(node, unanswered)).await;
+            }
+        });
+        let connection = Arc::new(connection);
         let mut all = lock(&self.all);
         all.retain(|connection| connection.strong_count() > 0);
         all.push(Arc::downgrade(&connection));
@@ -221,20 +263,29 @@ impl Node {
     }
 }
 
-/// A connection that one caller has to itself. Unless it is marked as reusable, dropping the lease closes it, which also
+/// A connection that one caller has to itself. Unless each of its users marks it as reusable, dropping the lease closes it, which also
 /// ends a blocked command and a `WATCH` at the server.
 #[derive(Debug)]
 pub(crate) struct Lease {
     node: Arc<Node>,
     purpose: Purpose,
     connection: Arc<Connection>,
-    reusable: AtomicBool,
+    /// How many have not marked it.
+    users: AtomicIsize,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Lease {
     pub(crate) fn mark_reusable(&self) {
-        self.reusable.store(true, Ordering::Relaxed);
+        self.users.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Adds a user, if it is open and leads to that node.
+    pub(crate) fn share(self: Arc<Self>, node: &Arc<Node>) -> Option<Arc<Self>> {
+        (self.is_open() && Arc::ptr_eq(&self.node, node)).then(|| {
+            self.users.fetch_add(1, Ordering::Relaxed);
+            self
+        })
     }
 }
 
@@ -248,14 +299,14 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if !*self.reusable.get_mut() {
+        if *self.users.get_mut() > 0 {
             return self.connection.close();
         }
         let mut idle = lock(&self.node.idle);
         if idle.len() == IDLE_MAX {
-            // The ledger of `WAIT` may hold it too.
-            idle.remove(0).1.close();
+            // `Writers` may hold it too.
+            idle.remove(0).connection.close();
         }
-        idle.push((self.purpose, Arc::clone(&self.connection)));
+        idle.push(Idle { purpose: self.purpose, connection: Arc::clone(&self.connection), is_used: true });
     }
 }

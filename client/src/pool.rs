@@ -4,21 +4,18 @@
 //! batches, so a call joins the first that suits it. Another is opened when all carry other [`Traffic`], have a full
 //! batch, or are blocked by a call that takes long.
 //!
-//! A caller's calls keep their order, because each follows the caller's unanswered ones onto their connection. [`Order`]
-//! has the exceptions.
+//! A call can follow its task's earlier ones onto their connection, as long as that delays no other task.
 
 mod access;
 
-use std::collections::hash_map::Entry;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use foldhash::HashMap;
-use smallvec::SmallVec;
-
 pub(crate) use self::access::Access;
-use self::access::{Order, Traffic};
-use crate::connection::{Caller, Connection, Exchange, Health, Status, lock};
+use self::access::Traffic;
+use crate::connection::{Connection, Exchange, Health, Status};
+use crate::lock;
+use crate::order::{Caller, Turn};
 
 /// With this many calls, the system calls of a batch cost little, and further calls are better served by another thread.
 const BATCH: usize = 32;
@@ -26,15 +23,6 @@ const BATCH: usize = 32;
 const ACTIVE_MAX: usize = 8;
 /// How many may carry it, blocked ones included. So no kind leaves the others without a connection.
 const CARRYING_MAX: usize = 16;
-
-/// A caller's unanswered calls on one connection.
-#[derive(Debug)]
-struct Pending {
-    member: u64,
-    calls: usize,
-    /// The strictest of them.
-    order: Order,
-}
 
 #[derive(Debug)]
 struct Member {
@@ -45,6 +33,10 @@ struct Member {
     calls: [usize; Traffic::ALL.len()],
     /// How many of those calls were cancelled or timed out. They count until the connection is idle.
     abandoned: usize,
+    /// The caller of all of them, if there is only one.
+    sole_caller: Option<Caller>,
+    /// Whether it has had a call since the pool last shrank.
+    is_used: bool,
 }
 
 impl Member {
@@ -75,6 +67,12 @@ impl Member {
         !self.is_blocked() && (self.abandoned == 0 || self.is_connecting())
     }
 
+    /// Whether a call may follow its caller's earlier ones here: it is no slower than the calls of others, and none of those is slower than its kind.
+    fn suits(&self, caller: Caller, access: Access) -> bool {
+        let fits = |traffic| traffic == access.traffic || traffic >= access.traffic.max(Traffic::Mixed);
+        self.sole_caller == Some(caller) || self.traffic().is_none_or(fits)
+    }
+
     /// Whether all its calls are abandoned ones that have been answered.
     fn has_drained(&self) -> bool {
         self.abandoned > 0 && self.abandoned == self.load() && self.health.status() == Status::Idle
@@ -97,69 +95,22 @@ type Open<'a> = &'a dyn Fn(Need) -> Option<Arc<Connection>>;
 #[derive(Debug, Default)]
 struct Members {
     all: Vec<Member>,
-    callers: HashMap<Caller, SmallVec<[Pending; 1]>>,
-    next_id: u64,
 }
 
 impl Members {
     /// Forgets closed connections, and abandoned calls that are over.
     fn prune(&mut self) {
         self.all.retain_mut(|member| {
-            let is_open = member.health.is_open();
-            if !is_open || member.has_drained() {
+            if member.has_drained() {
                 member.calls = Default::default();
                 member.abandoned = 0;
-                self.callers.retain(|_, pending| {
-                    pending.retain(|pending| pending.member != member.id);
-                    !pending.is_empty()
-                });
             }
-            is_open
+            member.health.is_open()
         });
     }
 
     fn position(&self, id: u64) -> Option<usize> {
         self.all.iter().position(|member| member.id == id)
-    }
-
-    /// The connection that the caller's order requires, if any.
-    fn follow(&self, caller: Caller, access: Access) -> Option<usize> {
-        let mut followed = None;
-        for earlier in self.callers.get(&caller)? {
-            let Some(index) = self.position(earlier.member) else { continue };
-            let is_blocked = self.all[index].is_blocked();
-            let may_overtake = match earlier.order {
-                Order::Query => true,
-                Order::Read => is_blocked && access.only_reads(),
-                Order::Effect => false,
-            };
-            if !may_overtake {
-                followed = followed.max(Some((earlier.order, is_blocked, index)));
-            }
-        }
-        followed.map(|(_, _, index)| index)
-    }
-
-    fn add_pending(&mut self, caller: Caller, member: u64, order: Order) {
-        let all = self.callers.entry(caller).or_default();
-        match all.iter_mut().find(|pending| pending.member == member) {
-            Some(pending) => {
-                pending.calls += 1;
-                pending.order = pending.order.max(order);
-            }
-            None => all.push(Pending { member, calls: 1, order }),
-        }
-    }
-
-    fn remove_pending(&mut self, caller: Caller, member: u64) {
-        let Entry::Occupied(mut all) = self.callers.entry(caller) else { return };
-        all.get_mut().retain(|pending| {
-            pending.calls -= usize::from(pending.member == member);
-            pending.calls > 0
-        });
-        if all.get().is_empty() {
-            all.remove();
-        }
     }
 
     /// The connection for a call that follows no other.
@@ -205,7 +156,7 @@ impl Members {
     fn idle(&self, access: Access) -> Option<usize> {
         self.all.iter().position(|member| {
             let has_written = member.connection.writes.load(Ordering::Relaxed) > 0;
-            member.load() == 0 && !member.is_blocked() && !(has_written && access.order == Order::Query)
+            member.load() == 0 && !member.is_blocked() && !(has_written && access.is_query())
         })
     }
 
@@ -221,13 +172,14 @@ impl Members {
         };
         let connection = open(need)?;
         let health = Arc::clone(connection.health());
-        self.next_id += 1;
         self.all.push(Member {
-            id: self.next_id,
+            id: connection.id,
             connection,
             health,
             calls: Default::default(),
             abandoned: 0,
+            sole_caller: None,
+            is_used: true,
         });
         Some(self.all.len() - 1)
     }
@@ -251,20 +203,40 @@ impl Members {
 pub(crate) struct Pool(Mutex<Members>);
 
 impl Pool {
-    /// Chooses the connection for a call.
-    pub(crate) fn assign(&self, caller: Caller, access: Access, open: Open<'_>) -> Assignment<'_> {
+    /// Chooses the connection for a call. There is none if the call must follow others onto one that does not suit it.
+    pub(crate) fn assign(
+        &self,
+        caller: Caller,
+        mut access: Access,
+        turn: &Turn,
+        open: Open<'_>,
+    ) -> Option<Assignment<'_>> {
         let mut members = lock(&self.0);
         members.prune();
-        let index = match members.follow(caller, access) {
+        let followed =
+            turn.link.as_ref().and_then(|link| members.position(link.connection)).filter(|&index| {
+                let member = &members.all[index];
+                member.suits(caller, access) && (turn.must_follow || !member.is_blocked())
+            });
+        if turn.leads_crowd {
+            access.traffic = access.traffic.max(Traffic::Mixed);
+        }
+        let index = match followed {
             Some(index) => index,
+            None if turn.must_follow => return None,
             None => members.choose(access, open),
         };
         let member = &mut members.all[index];
+        let is_sole = member.load() == 0 || member.sole_caller == Some(caller);
+        member.sole_caller = is_sole.then_some(caller);
         member.calls[access.traffic as usize] += 1;
-        let connection = Arc::clone(&member.connection);
-        let member = member.id;
-        members.add_pending(caller, member, access.order);
-        Assignment { pool: self, member, connection, caller, access, may_run: true }
+        member.is_used = true;
+        Some(Assignment {
+            pool: self,
+            connection: Arc::clone(&member.connection),
+            traffic: access.traffic,
+            may_run: true,
+        })
     }
 
     /// A connection for the client's own small commands, which need no order.
@@ -275,7 +247,23 @@ impl Pool {
             Some(index) => index,
             None => members.choose(Access::READ, open),
         };
+        members.all[index].is_used = true;
         Arc::clone(&members.all[index].connection)
+    }
+
+    /// Removes the connections that had no call since the last time, but not the last one.
+    pub(crate) fn shrink(&self) -> Vec<Arc<Connection>> {
+        let mut members = lock(&self.0);
+        members.prune();
+        let mut unused = Vec::new();
+        for index in (0..members.all.len()).rev() {
+            let member = &mut members.all[index];
+            let is_used = std::mem::take(&mut member.is_used) || member.load() > 0;
+            if !is_used && members.all.len() > 1 {
+                unused.push(members.all.remove(index).connection);
+            }
+        }
+        unused
     }
 
     pub(crate) fn has_established(&self) -> bool {
@@ -287,34 +275,27 @@ impl Pool {
 #[derive(Debug)]
 pub(crate) struct Assignment<'a> {
     pool: &'a Pool,
-    member: u64,
     pub(crate) connection: Arc<Connection>,
-    caller: Caller,
-    access: Access,
+    traffic: Traffic,
     /// Whether the server may yet run the call.
     may_run: bool,
 }
 
 impl Assignment<'_> {
     pub(crate) fn finish(mut self, exchange: &Exchange) {
-        self.may_run = exchange.last.as_ref().is_err_and(|failure| !failure.unsent);
+        self.may_run = exchange.last.is_err() && !exchange.is_unsent();
     }
 }
 
 impl Drop for Assignment<'_> {
     fn drop(&mut self) {
         let mut members = lock(&self.pool.0);
-        let Some(index) = members.position(self.member) else { return };
+        let Some(index) = members.position(self.connection.id) else { return };
         let member = &mut members.all[index];
         if self.may_run {
             member.abandoned += 1;
         } else {
-            member.calls[self.access.traffic as usize] -= 1;
-        }
-        // Nobody sees the result of an abandoned read, so its order no longer matters.
-        let keeps_order = self.may_run && !self.access.only_reads();
-        if !keeps_order {
-            members.remove_pending(self.caller, self.member);
+            member.calls[self.traffic as usize] -= 1;
         }
     }
 }

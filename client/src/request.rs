@@ -7,11 +7,12 @@
 //! after a `MULTI` or a `CLIENT REPLY OFF` nobody's replies would be his own. So are commands that do not have exactly one
 //! reply, such as `UNSUBSCRIBE`: replies are matched to callers by their order.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_proto::command_table::{
-    self, CommandSpec, DataCommand, Flags, Group, Handler, KeyFlags, KeyspaceCommand, NodeCommand,
+    self, CommandSpec, DataCommand, Flags, Handler, KeyFlags, KeyspaceCommand, NodeCommand,
     TransactionCommand,
 };
 use nuthatch_proto::resp::Frame;
@@ -24,6 +25,7 @@ use crate::error::{Effect, Error, ErrorKind};
 use crate::pool::Access;
 
 pub(crate) const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
+pub(crate) const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
@@ -60,6 +62,10 @@ pub(crate) struct Request {
     pub(crate) spec: Option<&'static CommandSpec>,
     /// The source of the script that an `EVALSHA` names.
     pub(crate) script: Option<Bytes>,
+    /// The commands of a transaction.
+    pub(crate) parts: Option<Arc<[Self]>>,
+    /// It needs no order with its task's calls on other keys.
+    pub(crate) is_ordered_by_key: bool,
 }
 
 impl Request {
@@ -91,8 +97,8 @@ impl Request {
         Ok(Self {
             publishes,
             replies: 1,
-            slot: first_key(spec.filter(|_| !publishes), words).map(Slot::of_key),
-            access: spec.map_or(Access::UNKNOWN, Access::of),
+            slot: first_key(spec.filter(|_| !publishes), words.clone()).map(Slot::of_key),
+            access: spec.map_or(Access::UNKNOWN, |spec| Access::of(spec, words)),
             // A second `XREAD BLOCK ... $` would skip what arrived in between.
             repeatable: has(Flags::READONLY) && class == Class::Plain,
             writes: has(Flags::WRITE) || spec.is_none() || atomicity == Atomicity::Partial,
@@ -100,12 +106,14 @@ impl Request {
             class,
             spec,
             script: None,
+            parts: None,
+            is_ordered_by_key: false,
             bytes,
         })
     }
 
     /// The commands between `MULTI` and `EXEC`, for the owner of `slot`.
-    pub(crate) fn transaction(commands: &[Self], slot: Option<Slot>) -> Self {
+    pub(crate) fn transaction(commands: Vec<Self>, slot: Option<Slot>) -> Self {
         let mut bytes = MULTI.to_vec();
         commands.iter().for_each(|command| bytes.extend_from_slice(&command.bytes));
         bytes.extend_from_slice(EXEC);
@@ -118,9 +126,11 @@ impl Request {
             writes: commands.iter().any(|command| command.writes),
             atomicity: Atomicity::AllOrNothing,
             class: Class::Plain,
-            access: Self::access_of(commands),
+            access: Self::access_of(&commands),
             spec: command_table::lookup(b"MULTI"),
             script: None,
+            is_ordered_by_key: false,
+            parts: Some(commands.into()),
         }
     }
 
@@ -130,6 +140,27 @@ impl Request {
 
     pub(crate) fn words(&self) -> Words<'_> {
         Words::of(&self.bytes)
+    }
+
+    /// The request itself, or the commands of a transaction.
+    pub(crate) fn commands(&self) -> &[Self] {
+        self.parts.as_deref().unwrap_or(std::slice::from_ref(self))
+    }
+
+    /// The keys of a single command.
+    pub(crate) fn keys(&self) -> Vec<&[u8]> {
+        let Some(spec) = self.spec.filter(|spec| !spec.has_one_key()) else {
+            return Vec::from_iter(first_key(self.spec, self.words()));
+        };
+        let words = Vec::from_iter(self.words());
+        // Only numbers and keywords say where the keys are, so values need not be copied whole.
+        let short: OwnedArgs = words.iter().map(|word| &word[..word.len().min(32)]).collect();
+        let positions = command_table::keys(spec, short.as_args()).into_iter().flatten();
+        positions.filter_map(|position| words.get(position).copied()).collect()
+    }
+
+    pub(crate) fn slots(&self) -> Vec<Slot> {
+        self.commands().iter().flat_map(Self::keys).map(Slot::of_key).chain(self.slot).collect()
     }
 
     /// Turns `EVALSHA` into `EVAL`, if the source is known.
@@ -227,8 +258,15 @@ fn changes_connection(spec: &CommandSpec, request: &Request) -> bool {
             C::Asking
                 | C::Auth
                 | C::ClientAfter
+                | C::ClientCaching
+                | C::ClientCapa
+                | C::ClientMaintNotifications
+                | C::ClientNoEvict
+                | C::ClientNoTouch
                 | C::ClientPosition
                 | C::ClientReply
+                | C::ClientSetInfo
+                | C::ClientSetName
                 | C::ClientStaleness
                 | C::ClientTracking
                 | C::Hello
@@ -250,11 +288,10 @@ fn changes_connection(spec: &CommandSpec, request: &Request) -> bool {
                 | C::Unsubscribe
         ),
         Handler::Transaction(command) => command != TransactionCommand::Unwatch,
-        // Only other servers have CLUSTER SYNCSLOTS, so it has no row.
-        Handler::Container => {
-            spec.group == Group::Cluster
-                && request.words().nth(1).is_some_and(|word| word.eq_ignore_ascii_case(b"SYNCSLOTS"))
-        }
+        // Only other servers have CLUSTER SYNCSLOTS and CLIENT IMPORT-SOURCE, so they have no rows.
+        Handler::Container => request.words().nth(1).is_some_and(|word| {
+            word.eq_ignore_ascii_case(b"SYNCSLOTS") || word.eq_ignore_ascii_case(b"IMPORT-SOURCE")
+        }),
         Handler::Data(_) | Handler::Keyspace(_) | Handler::Script(_) => false,
     }
 }

@@ -26,7 +26,7 @@
 //! # }
 //! ```
 //!
-//! Pass users' text through [`Query::param`] or [`escape`], so that it cannot change the query.
+//! So that users' text cannot change the query, pass it through [`words`], or a single word or tag through [`Query::param`] or [`escape`].
 //! In a cluster, any node answers for all shards. Queries use dialect 2.
 
 mod index;
@@ -75,13 +75,32 @@ impl FromReply for Vector {
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        let is_plain = !character.is_ascii() || character.is_ascii_alphanumeric() || character == '_';
-        if !is_plain {
+        if !is_in_word(character) {
             escaped.push('\\');
         }
         escaped.push(character);
     }
     escaped
+}
+
+/// Makes text a condition that matches the documents with all its words. Text without a word matches none.
+///
+/// ```
+/// use nuthatch_client::search::{Query, words};
+///
+/// assert_eq!(words("time-machine | *"), "(time machine)");
+/// let query = Query::new(format!("@title:{} @year:[1890 1900]", words("time machine")));
+/// ```
+#[must_use]
+pub fn words(text: &str) -> String {
+    let words =
+        Vec::from_iter(text.split(|character| !is_in_word(character)).filter(|word| !word.is_empty()));
+    if words.is_empty() { "(-*)".to_owned() } else { format!("({})", words.join(" ")) }
+}
+
+/// As an index splits text.
+fn is_in_word(character: char) -> bool {
+    !character.is_ascii() || character.is_ascii_alphanumeric() || character == '_'
 }
 
 impl Client {

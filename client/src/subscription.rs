@@ -22,7 +22,7 @@ use tokio::time::timeout_at;
 use self::hub::{Change, Hub};
 use self::inbox::Inbox;
 use crate::args::encode;
-use crate::connection::lock;
+use crate::lock;
 use crate::topology::Cluster;
 use crate::{ArgList, Client, Effect, Error, ErrorKind};
 

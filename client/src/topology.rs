@@ -13,20 +13,26 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use nuthatch_proto::slot::Slot;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use self::sentinel::Sentinels;
-use crate::connection::{Connection, Environment, Exchange, Payload, lock};
+use crate::backoff::after;
+use crate::connection::{Connection, Environment, Exchange, Payload};
 use crate::error::{Effect, Error, ErrorKind};
 use crate::events::ConnectionEvent;
+use crate::lock;
 use crate::node::{Node, Profile};
 use crate::options::{Options, ReadFrom};
+use crate::order::Lane;
 use crate::router::SlotMap;
+use crate::writers::Writers;
 
 /// The slot map with the nodes it speaks of, in the same order.
 struct View {
+    version: u64,
     /// Never without nodes.
     map: SlotMap,
     nodes: Vec<Arc<Node>>,
@@ -43,6 +49,7 @@ impl View {
 /// The nodes of a client, and which slots they serve.
 pub(crate) struct Cluster {
     pub(crate) environment: Arc<Environment>,
+    pub(crate) writers: Writers,
     view: ArcSwap<View>,
     /// Every node that was met; those that are neither in the map nor seeds are forgotten with the next full map.
     nodes: Mutex<HashMap<Arc<str>, Arc<Node>>>,
@@ -92,6 +99,7 @@ impl Cluster {
         let nodes: HashMap<_, _> =
             seeds.map(|seed| (Arc::clone(seed), Node::new(seed, &environment))).collect();
         let view = View {
+            version: 0,
             map: SlotMap::unknown(nodes.keys().cloned().collect()),
             nodes: nodes.values().cloned().collect(),
             replicas: vec![Vec::new(); nodes.len()],
@@ -100,6 +108,7 @@ impl Cluster {
             this: Weak::clone(this),
             sentinels: Mutex::new(Sentinels::new(&environment)),
             environment,
+            writers: Writers::default(),
             view: ArcSwap::from_pointee(view),
             nodes: Mutex::new(nodes),
             changed: Notify::new(),
@@ -131,6 +140,29 @@ impl Cluster {
             let owner = slot.and_then(|slot| view.map.owner(slot));
             Arc::clone(&view.nodes[owner.unwrap_or_else(|| *any.get_or_init(turn))])
         }
+    }
+
+    /// The version of the map, and the lane of the calls on each slot. A call without a slot may have none until it has a node.
+    pub(crate) fn homes(&self) -> (u64, impl Fn(Option<Slot>) -> Option<Lane>) {
+        let view = self.view.load();
+        let is_sharded =
+            self.is_discovered() && view.map.clustered() && !self.single_layout.load(Ordering::Relaxed);
+        let version = if is_sharded { view.version } else { 0 };
+        let home = move |slot: Option<Slot>| {
+            if !is_sharded {
+                return Some(Lane::Primary);
+            }
+            Some(Lane::Node(Arc::as_ptr(&view.nodes[view.map.owner(slot?)?]).addr()))
+        };
+        (version, home)
+    }
+
+    /// The lane of the calls to a node.
+    pub(crate) fn home_of(&self, node: &Arc<Node>) -> Lane {
+        let view = self.view.load();
+        let is_sharded = view.map.clustered() && !self.single_layout.load(Ordering::Relaxed);
+        let is_only_primary = !is_sharded && view.nodes.iter().any(|primary| Arc::ptr_eq(primary, node));
+        if is_only_primary { Lane::Primary } else { Lane::Node(Arc::as_ptr(node).addr()) }
     }
 
     /// The replica to read the slot from, or none if its primary suits better.
@@ -205,9 +237,20 @@ impl Cluster {
         payload: Payload,
         deadline: Instant,
     ) -> Exchange {
+        self.call_then(connection, payload, deadline, || ()).await
+    }
+
+    /// See [`Connection::call_then`].
+    pub(crate) async fn call_then(
+        &self,
+        connection: &Connection,
+        payload: Payload,
+        deadline: Instant,
+        queued: impl FnOnce(),
+    ) -> Exchange {
         self.ensure_refresher();
         let mut refresh = RefreshOnDrop(Some(self));
-        let exchange = connection.call(payload, deadline).await;
+        let exchange = connection.call_then(payload, deadline, queued).await;
         refresh.0.take_if(|_| exchange.last.is_ok());
         exchange
     }
@@ -238,13 +281,17 @@ impl Cluster {
         let nodes = map.nodes().iter().map(&mut node).collect();
         let replicas =
             (0..map.nodes().len()).map(|at| map.replicas_of(at).map(&mut node).collect()).collect();
-        let view = Arc::new(View { map, nodes, replicas });
+        let view = Arc::new(View { version: old.version + 1, map, nodes, replicas });
         self.view.store(Arc::clone(&view));
         self.environment
             .clustered
             .store(view.map.clustered() || self.options().sentinel.is_some(), Ordering::Relaxed);
         self.environment.counters.topology_changes.add(1);
         self.environment.events.send(ConnectionEvent::TopologyChanged);
+        for node in old.nodes.iter().chain(&view.nodes) {
+            let is_primary = view.nodes.iter().any(|primary| Arc::ptr_eq(primary, node));
+            node.is_replaced.store(!is_primary, Ordering::Relaxed);
+        }
         // Callers that wait for a failed primary need not sit out their deadlines.
         for departed in old.members().filter(|node| !view.map.has(node.address())) {
             departed.connections().iter().for_each(|connection| connection.retire());
@@ -257,6 +304,13 @@ impl Cluster {
         let mut nodes = lock(&self.nodes);
         let view = self.view.load();
         nodes.retain(|address, _| view.map.has(address) || self.options().seeds.contains(address));
+    }
+
+    /// Closes the connections that had no call since the last time.
+    async fn close_unused(&self) {
+        let unused = Vec::from_iter(lock(&self.nodes).values().flat_map(|node| node.shrink()));
+        let deadline = after(self.options().deadline);
+        join_all(unused.into_iter().map(|connection| self.writers.retire(connection, deadline))).await;
     }
 
     /// Connects to every member, because a node names its zone in the handshake.

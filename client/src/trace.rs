@@ -16,6 +16,7 @@ mod enabled {
     use crate::request::Request;
     use crate::{Client, Error, ErrorKind};
 
+    #[derive(Clone)]
     pub(crate) struct Span(tracing::Span);
 
     pub(crate) fn command(client: &Client, request: &Request) -> Span {
@@ -83,6 +84,7 @@ mod disabled {
     use crate::request::Request;
     use crate::{Client, Error};
 
+    #[derive(Clone)]
     pub(crate) struct Span;
 
     pub(crate) fn command(_: &Client, _: &Request) -> Span {

@@ -1,4 +1,4 @@
-//! The path of one request: choose a node and a connection, send, and follow redirections and retries to an answer.
+//! The path of one request: wait for its turn, choose a node, and follow redirections and retries to an answer.
 //!
 //! [`Course`] decides what may be tried again. The rare paths are boxed, so that the future of a plain call stays small.
 
@@ -6,27 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nuthatch_proto::resp::Frame;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::Client;
-use crate::backoff::after;
-use crate::connection::wire::stalled;
-use crate::connection::{Caller, Exchange, Failure, Payload};
+use super::exchange::Attempt;
+use super::scope::timed_out_in_line;
+use super::{Client, may_have_run};
+use crate::connection::{Exchange, Failure, Payload};
 use crate::error::{Effect, Error, ErrorKind};
-use crate::node::{Node, Profile, Purpose};
+use crate::node::Node;
 use crate::options::ReadFrom;
-use crate::pool::Access;
+use crate::order::{Job, Scope, Ticket};
 use crate::request::{ASKING, Class, Request};
 use crate::router::{Course, Step, resolve};
 use crate::trace;
 
 const UNCONFIRMED: &str = "UNCERTAIN The write was made, but too few replicas confirmed it in time";
 const NOT_ATOMIC: &str = "UNCERTAIN MULTI was refused, so the commands ran one by one";
-
-/// How often a caller that is blocked checks that the node is alive.
-const HEARTBEAT: Duration = Duration::from_secs(1);
 
 pub(crate) type Outcome = Result<Frame, Failure>;
 
@@ -39,11 +35,13 @@ pub(crate) struct Target {
     pub(crate) replica: bool,
     /// False for the first attempt of a read, which is better retried on a new connection.
     pub(crate) outlasts_stall: bool,
+    /// The caller has chosen the node, and gets its redirections as errors.
+    pub(crate) is_pinned: bool,
 }
 
 impl Target {
     pub(crate) fn primary(node: Arc<Node>) -> Self {
-        Self { node, asking: false, replica: false, outlasts_stall: true }
+        Self { node, asking: false, replica: false, outlasts_stall: true, is_pinned: false }
     }
 
     pub(super) fn payload(&self, request: &Request) -> Payload {
@@ -59,29 +57,42 @@ impl Target {
 /// What follows an attempt.
 pub(super) enum Next {
     Finish(Result<Frame, Error>),
-    /// Another attempt at that node, or after the pause at the slot's primary.
-    Attempt(Option<Target>, Duration),
+    /// Another attempt at that node, or after the pause at the slot's primary. The error stands if there can be none.
+    Attempt(Option<Target>, Duration, Error),
 }
 
 impl Client {
-    pub(crate) async fn execute(&self, request: &Request) -> Result<Frame, Error> {
-        let _invalidate = self.invalidate_after(request);
-        let span = trace::command(self, request);
-        let result = span.instrument(self.dispatch(request, &span)).await;
+    pub(crate) async fn execute(&self, request: Request) -> Result<Frame, Error> {
+        let span = trace::command(self, &request);
+        #[cfg(feature = "near-cache")]
+        if self.settings.cached
+            && let Some(read) = self.instant_hit(&request).await
+        {
+            return Ok(read.reply.clone());
+        }
+        let result = span.instrument(self.submit(request, span.clone())).await;
         self.record(&span, &result);
         result
     }
 
     /// One attempt at that node.
-    pub(crate) async fn execute_at(&self, request: &Request, node: Arc<Node>) -> Result<Frame, Error> {
+    pub(crate) async fn execute_at(&self, request: Request, node: Arc<Node>) -> Result<Frame, Error> {
         if request.class == Class::Durability {
             return self.execute(request).await;
         }
-        let _invalidate = self.invalidate_after(request);
-        let (span, target) = (trace::command(self, request), Target::primary(node));
-        span.node(&target.node);
-        let outcome = span.instrument(self.attempt(request, &target, self.deadline())).await;
-        let result = conclude(request, &target.node, outcome);
+        let span = trace::command(self, &request);
+        let scope = Scope {
+            home: Some(self.cluster.home_of(&node)),
+            only_reads: request.access.only_reads(),
+            on_end: self.begin_write(std::slice::from_ref(&request)),
+            ..Scope::default()
+        };
+        let target = Some(Target { is_pinned: true, ..Target::primary(node) });
+        let (client, inner_span) = (self.clone(), span.clone());
+        let call = |ticket| async move {
+            client.drive(request, ticket, target, &inner_span, client.deadline()).await
+        };
+        let result = span.instrument(self.state.order.run(scope, call)).await;
         self.record(&span, &result);
         result
     }
@@ -94,54 +105,115 @@ impl Client {
         }
     }
 
-    pub(super) async fn dispatch(&self, request: &Request, span: &trace::Span) -> Result<Frame, Error> {
-        let deadline = self.deadline();
-        if !self.cluster.is_discovered() || (request.publishes && !self.cluster.keep_recent()) {
-            Box::pin(self.cluster.await_recent(deadline)).await?;
-        }
-        match request.class {
-            Class::Wait => return Box::pin(self.wait(request)).await,
-            Class::Durability => return Box::pin(self.set_durability(request)).await,
-            Class::Plain | Class::Blocking(_) => {}
-        }
-        #[cfg(feature = "near-cache")]
-        if self.settings.cached
-            && let Some(result) = Box::pin(self.read_cached(request, deadline)).await
-        {
-            return result.map(|read| read.reply.clone());
-        }
-        self.drive(request, span, deadline).await
+    /// Gives the request its place in the task's order.
+    pub(super) fn submit(&self, request: Request, span: trace::Span) -> Job<Result<Frame, Error>> {
+        let client = self.clone();
+        self.state.order.run(self.scope(&request), |ticket| async move {
+            let deadline = client.deadline();
+            if !client.cluster.is_discovered() || (request.publishes && !client.cluster.keep_recent()) {
+                Box::pin(client.cluster.await_recent(deadline)).await?;
+            }
+            if matches!(request.class, Class::Wait | Class::Durability) {
+                return Box::pin(client.run_for_connections(&request, ticket, deadline)).await;
+            }
+            #[cfg(feature = "near-cache")]
+            if client.settings.cached
+                && let Some(result) = Box::pin(client.read_cached(&request, &ticket, deadline)).await
+            {
+                return result.map(|read| read.reply.clone());
+            }
+            client.drive(request, ticket, None, &span, deadline).await
+        })
     }
 
+    /// Makes attempts until one has the result. The first goes to `planned`, if there is one.
     async fn drive(
         &self,
-        request: &Request,
+        mut request: Request,
+        ticket: Ticket,
+        mut planned: Option<Target>,
         span: &trace::Span,
         mut deadline: Instant,
     ) -> Result<Frame, Error> {
-        let (mut course, mut target) = (Course::default(), self.first_target(request));
-        loop {
-            let blocked_since = matches!(request.class, Class::Blocking(_)).then(Instant::now);
-            let outcome = self.attempt(request, &target, deadline).await;
-            if let Some(since) = blocked_since
-                && outcome.is_ok()
+        let mut course = Course::default();
+        let mut previous: Option<Box<Result<Frame, Error>>> = None;
+        let result = loop {
+            let Some(turn) = ticket.turn(deadline).await else {
+                let failure = previous.and_then(|result| result.err()).filter(|_| planned.is_none());
+                break Err(failure.unwrap_or_else(timed_out_in_line));
+            };
+            let target = match (&planned, &previous) {
+                (Some(target), _) => target.clone(),
+                (None, None) => self.first_target(&request),
+                (None, Some(_)) => Target::primary(self.cluster.target(request.slot)),
+            };
+            // The calls of a key that has left a migrating slot do not compete with those of its other keys.
+            let keeps_place = request.class == Class::Plain && !request.access.is_query() && !target.asking;
+            if let Some(result) =
+                previous.take_if(|_| keeps_place && ticket.is_overtaken(&request.slots(), request.writes))
             {
+                break result.map_err(Error::overtaken);
+            }
+            let may_move = !target.replica && !request.is_ordered_by_key;
+            if let Some(home) =
+                may_move.then(|| self.cluster.home_of(&target.node)).filter(|&home| Some(home) != turn.home)
+            {
+                ticket.move_to(home);
+                // Without a slot, any node could be chosen next.
+                planned = planned.or(request.slot.is_none().then_some(target));
+                continue;
+            }
+            // No call can follow a script that the server may lack.
+            if turn.has_company {
+                request = request.inline_script();
+            }
+            let (access, writes, may_lead) = (request.access, request.writes, request.script.is_none());
+            let attempt = Attempt {
+                ticket: &ticket,
+                turn: &turn,
+                target: &target,
+                first: &request,
+                access,
+                writes,
+                may_lead,
+                deadline,
+            };
+            let blocked_since = matches!(request.class, Class::Blocking(_)).then(Instant::now);
+            let Some(exchange) = self.exchange(attempt, target.payload(&request)).await else {
+                ticket.wait_alone();
+                continue;
+            };
+            let outcome = outcome_of(&request, &target, exchange);
+            if let Some(since) = blocked_since.filter(|_| outcome.is_ok()) {
                 deadline += since.elapsed();
             }
-            if let Some(inlined) = script_fallback(request, &outcome) {
-                return Box::pin(self.drive(&inlined, span, deadline)).await;
+            if lacks_script(&request, &outcome) {
+                request = request.inline_script();
+                ticket.wait_alone();
+                continue;
             }
-            match self.next(request, &mut course, &target, outcome, deadline) {
+            span.node(&target.node);
+            let was_answered = outcome.is_ok();
+            let (next, pause, result) = match self.next(&request, &mut course, &target, outcome, deadline) {
                 Next::Finish(result) => {
-                    span.node(&target.node);
-                    return result;
+                    let may_repeat = turn.must_follow && was_answered && !has_had_effect(&request, &result);
+                    if !may_repeat || !Box::pin(ticket.has_missed_write(deadline)).await {
+                        break result;
+                    }
+                    (target.is_pinned.then_some(target), Duration::ZERO, result)
                 }
-                Next::Attempt(next, pause) => {
-                    Box::pin(self.cluster.pause(pause)).await;
-                    target = next.unwrap_or_else(|| Target::primary(self.cluster.target(request.slot)));
-                }
+                Next::Attempt(next, pause, error) => (next, pause, Err(error)),
+            };
+            if request.writes && may_have_run(&result) {
+                ticket.wrote(&request.slots());
             }
-        }
+            ticket.retry();
+            planned = next;
+            previous = Some(Box::new(result));
+            Box::pin(self.cluster.pause(pause)).await;
+        };
+        ticket.end(may_have_run(&result));
+        result
     }
 
     pub(super) fn first_target(&self, request: &Request) -> Target {
@@ -150,7 +222,7 @@ impl Client {
             && self.freshness.as_ref().is_none_or(|freshness| freshness.allows_replicas())
             && let Some(node) = request.slot.and_then(|slot| self.cluster.replica(slot, self.settings.reads))
         {
-            return Target { node, asking: false, replica: true, outlasts_stall: false };
+            return Target { replica: true, outlasts_stall: false, ..Target::primary(node) };
         }
         let outlasts_stall = !request.repeatable || self.cluster.options().direct;
         Target { outlasts_stall, ..Target::primary(self.cluster.target(request.slot)) }
@@ -168,16 +240,21 @@ impl Client {
         if let Ok(Frame::Error(text)) = &outcome
             && (text.contains("READONLY ") || text.starts_with("MASTERDOWN "))
             && !target.replica
+            && !target.is_pinned
         {
             target.node.demoted.store(true, Ordering::Relaxed);
             self.cluster.suspect();
         }
+        let again = |next, pause, outcome| match conclude(request, &target.node, outcome) {
+            Err(error) => Next::Attempt(next, pause, error),
+            reply => Next::Finish(reply),
+        };
         if outcome.as_ref().is_err_and(Failure::is_held_up) && course.may_move() {
             self.counters().retries.add(1);
-            return Next::Attempt(Some(target.clone()), Duration::ZERO);
+            return again(Some(target.clone()), Duration::ZERO, outcome);
         }
         let step = match &outcome {
-            _ if self.cluster.options().direct => Step::Done,
+            _ if self.cluster.options().direct || target.is_pinned => Step::Done,
             Ok(reply) if request.is_in_doubt(reply) => Step::Done,
             Ok(reply) => course.after_reply(reply),
             Err(failure) if self.cluster.options().is_final(&failure.kind) && !target.replica => Step::Done,
@@ -202,7 +279,7 @@ impl Client {
                 }
                 self.counters().redirections.add(1);
                 let next = Target { asking: moved.is_none(), ..Target::primary(self.cluster.node(&address)) };
-                return Next::Attempt(Some(next), Duration::ZERO);
+                return again(Some(next), Duration::ZERO, outcome);
             }
             Step::Again { pause } => {
                 self.cluster.suspect();
@@ -211,128 +288,24 @@ impl Client {
                 }
                 if Instant::now() + pause < deadline {
                     self.counters().retries.add(1);
-                    return Next::Attempt(None, pause);
+                    return again(None, pause, outcome);
                 }
             }
         }
         Next::Finish(conclude(request, &target.node, outcome))
     }
-
-    async fn attempt(&self, request: &Request, target: &Target, deadline: Instant) -> Outcome {
-        let payload = target.payload(request);
-        let exchange = match request.class {
-            Class::Blocking(timeout) => {
-                Box::pin(self.block(target, payload, request.writes, timeout, deadline)).await
-            }
-            Class::Plain | Class::Wait | Class::Durability => {
-                self.exchange(target, payload, request.access, request.writes, deadline).await
-            }
-        };
-        outcome_of(request, target, exchange)
-    }
-
-    /// Sends commands that do not block, on the connection that this handle's durability calls for.
-    pub(super) async fn exchange(
-        &self,
-        target: &Target,
-        mut payload: Payload,
-        access: Access,
-        writes: bool,
-        deadline: Instant,
-    ) -> Exchange {
-        let (profile, replicas) = if target.replica { (Profile::Replica, 0) } else { self.durability() };
-        if writes && replicas > 0 {
-            return Box::pin(self.exchange_confirmed(target, payload, deadline)).await;
-        }
-        let caller = Caller::current();
-        let access = access.with_size(payload.bytes.len());
-        payload.caller = Some(caller);
-        payload.is_movable = access.only_reads() && !payload.outlasts_stall;
-        loop {
-            let assignment = target.node.assign(profile, caller, access);
-            let connection = &assignment.connection;
-            // The server may refuse another connection, and still serve those that it has.
-            let is_additional = !connection.is_established() && target.node.is_connected(profile);
-            let spare = is_additional.then(|| payload.clone());
-            let exchange = match self.freshness {
-                None => self.cluster.call(connection, payload, deadline).await,
-                Some(_) => Box::pin(self.call_fresh(target, connection, payload, writes, deadline)).await,
-            };
-            if writes && !exchange.last.as_ref().is_err_and(|failure| failure.unsent) {
-                self.state.writers.note(&target.node, connection);
-            }
-            let was_refused = !connection.is_open() && !connection.is_established();
-            assignment.finish(&exchange);
-            match spare {
-                Some(spare) if was_refused && Instant::now() < deadline => payload = spare,
-                Some(_) | None => return exchange,
-            }
-        }
-    }
-
-    async fn exchange_confirmed(&self, target: &Target, payload: Payload, deadline: Instant) -> Exchange {
-        let purpose = Purpose { profile: Profile::Default, blocking: true };
-        let Some(lease) = target.node.lease(purpose, deadline).await else {
-            return Exchange::failed(ErrorKind::Deadline, true);
-        };
-        let mut exchange = self.call_fresh(target, &lease, payload, true, deadline).await;
-        if self.confirm(&lease, &mut exchange, deadline).await {
-            lease.mark_reusable();
-        }
-        exchange
-    }
-
-    /// Sends a blocking command on a connection of its own.
-    async fn block(
-        &self,
-        target: &Target,
-        payload: Payload,
-        writes: bool,
-        timeout: Duration,
-        deadline: Instant,
-    ) -> Exchange {
-        let purpose = Purpose { profile: self.durability().0, blocking: true };
-        let Some(lease) = target.node.lease(purpose, deadline).await else {
-            return Exchange::failed(ErrorKind::Deadline, true);
-        };
-        let until = after(timeout.saturating_add(self.settings.deadline));
-        let mut exchange = tokio::select! {
-            biased;
-            exchange = self.call_fresh(target, &lease, Payload { blocks: true, ..payload }, writes, until) => exchange,
-            () = self.unreachable(&target.node) => Exchange::failed(stalled(), false),
-        };
-        let popped = writes && exchange.last.as_ref().is_ok_and(|reply| *reply != Frame::Null);
-        let is_idle = if popped {
-            self.confirm(&lease, &mut exchange, self.deadline()).await
-        } else {
-            exchange.last.is_ok()
-        };
-        if is_idle {
-            lease.mark_reusable();
-        }
-        exchange
-    }
-
-    /// Returns once the node has not answered for the stall timeout. A blocked connection cannot tell by itself.
-    async fn unreachable(&self, node: &Node) {
-        let stall_timeout = self.cluster.options().stall_timeout;
-        let mut limit = after(stall_timeout.saturating_add(HEARTBEAT));
-        while Instant::now() < limit {
-            sleep(HEARTBEAT).await;
-            let ping = Payload::new(Bytes::from_static(b"*1\r\n$4\r\nPING\r\n"), 1);
-            if self.cluster.call(&node.shared(Profile::Default), ping, limit).await.last.is_ok() {
-                limit = after(stall_timeout.saturating_add(HEARTBEAT));
-            }
-        }
-    }
 }
 
-/// The request with its script's source, if the server does not have the script.
-fn script_fallback(request: &Request, outcome: &Outcome) -> Option<Request> {
-    request.script.as_ref()?;
-    let reply = outcome.as_ref().ok()?;
-    let is_missing = reply.as_error()?.starts_with("NOSCRIPT ") && !request.is_in_doubt(reply);
-    is_missing.then(|| request.clone().inline_script())
+/// Whether a command must not run again, although it has missed an earlier write.
+pub(super) fn has_had_effect(request: &Request, result: &Result<Frame, Error>) -> bool {
+    (request.writes || !request.repeatable) && may_have_run(result)
+}
+
+fn lacks_script(request: &Request, outcome: &Outcome) -> bool {
+    let is_refusal = |reply: &Frame| {
+        reply.as_error().is_some_and(|text| text.starts_with("NOSCRIPT ")) && !request.is_in_doubt(reply)
+    };
+    request.script.is_some() && outcome.as_ref().is_ok_and(is_refusal)
 }
 
 /// The one reply that counts. Of a transaction it is that of `EXEC`, or the error that kept a command from being queued.

@@ -244,9 +244,17 @@ impl Client {
         arguments: impl Fn(&T) -> [&[u8]; N],
         last: Option<&Bytes>,
     ) -> Vec<(Vec<usize>, Result<Frame, Error>)> {
-        if let Err(error) = self.discovered().await {
-            return vec![(Vec::new(), Err(error))];
-        }
+        let parts = self.once_discovered(self.split_by_slot(name, items, arguments, last)).await;
+        parts.unwrap_or_else(|error| vec![(Vec::new(), Err(error))])
+    }
+
+    async fn split_by_slot<T, const N: usize>(
+        &self,
+        name: &str,
+        items: &[T],
+        arguments: impl Fn(&T) -> [&[u8]; N],
+        last: Option<&Bytes>,
+    ) -> Vec<(Vec<usize>, Result<Frame, Error>)> {
         let sharded = self.cluster.is_sharded();
         let (mut members, mut commands) = (Vec::<Vec<usize>>::new(), Vec::new());
         let mut of_slot: HashMap<Option<Slot>, usize> = HashMap::new();
@@ -262,8 +270,9 @@ impl Client {
         }
         let requests: Vec<_> =
             commands.into_iter().map(|command| Request::from_args(command.args(last))).collect();
-        let mut replies = self.execute_all(&requests).await;
-        if requests.iter().flatten().any(|request| request.writes) {
+        let writes = requests.iter().flatten().any(|request| request.writes);
+        let mut replies = self.execute_all(requests).await;
+        if writes {
             mark_partial_write(&mut replies);
         }
         members.into_iter().zip(replies).collect()

@@ -15,13 +15,10 @@ use tokio::time::Instant;
 
 use super::Client;
 use super::call::Target;
-use crate::backoff::after;
-use crate::connection::{Connection, Exchange, Payload, lock};
+use crate::connection::{Connection, Exchange, Payload};
 use crate::error::{Effect, Error, ErrorKind};
+use crate::lock;
 use crate::options::Options;
-
-/// A replica waits for each position in turn, so reads can pile up at one that lags. After this long they go to the primary.
-const REPLICA_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The writes that a client has made; see [`Client::position`]. As text, it is safe in cookies, headers and URLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -145,10 +142,11 @@ impl Client {
         connection: &Connection,
         payload: Payload,
         writes: bool,
-        mut deadline: Instant,
+        deadline: Instant,
+        queued: impl FnOnce(),
     ) -> Exchange {
         let Some(freshness) = &self.freshness else {
-            return self.cluster.call(connection, payload, deadline).await;
+            return self.cluster.call_then(connection, payload, deadline, queued).await;
         };
         let token = if target.replica { freshness.token() } else { freshness.given.clone() };
         // A standalone address may be a replica, or a proxy port that reads from replicas once it has a bound.
@@ -157,9 +155,6 @@ impl Client {
             .max_staleness
             .filter(|_| is_bounded)
             .map(|bound| bound.as_millis().min(u32::MAX.into()));
-        if target.replica && token.is_some() {
-            deadline = after(REPLICA_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 2));
-        }
         let conditions = [
             bound.map(|bound| ("STALENESS", bound.to_string())),
             token.map(|token| ("AFTER", token.to_string())),
@@ -176,7 +171,7 @@ impl Client {
         let replies = 2 * before + own + usize::from(written.is_some());
         let mut exchange = self
             .cluster
-            .call(connection, Payload { bytes: bytes.into(), replies, ..payload }, deadline)
+            .call_then(connection, Payload { bytes: bytes.into(), replies, ..payload }, deadline, queued)
             .await;
         // Without its position, no write counts as acknowledged.
         let mut replies = std::mem::take(&mut exchange.earlier);

@@ -11,15 +11,19 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use nuthatch_proto::resp::Frame;
 use tokio::time::Instant;
 
-use super::call::{Next, Outcome, Target, conclude, confirmed};
+use super::call::{Next, Outcome, Target, confirmed, has_had_effect};
+use super::exchange::Attempt;
+use super::scope::timed_out_in_line;
 use super::{Client, may_have_run};
 use crate::batch::{Batch, Replies, Requests};
 use crate::connection::{Exchange, Payload};
 use crate::error::Error;
+use crate::order::{Scope, Ticket, Turn};
 use crate::request::{ASKING, Class, Request};
 use crate::router::Course;
 use crate::trace;
@@ -49,7 +53,7 @@ impl Pipeline {
 
     /// Sends all commands and collects their results, in order, before one common deadline.
     pub async fn run(self) -> Vec<Result<Frame, Error>> {
-        self.client.execute_all(&self.requests).await
+        self.client.execute_all(self.requests).await
     }
 }
 
@@ -69,7 +73,7 @@ impl<'a> Pending<'a> {
     }
 }
 
-type Results = [Option<Result<Frame, Error>>];
+type Results = Vec<Option<Result<Frame, Error>>>;
 
 impl Client {
     /// Sends typed commands together, split by node, and returns their replies in the shape of the [`Batch`].
@@ -89,149 +93,245 @@ impl Client {
     #[doc = call_errors!()]
     pub async fn batch<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
         let requests = Requests::of(&batch);
-        let results = self.execute_all(&requests).await;
-        let wrote = requests.iter().zip(&results).any(|(request, result)| {
-            request.as_ref().is_ok_and(|request| request.writes) && may_have_run(result)
-        });
+        let writes = Vec::from_iter(
+            requests.iter().map(|request| request.as_ref().is_ok_and(|request| request.writes)),
+        );
+        let results = self.execute_all(requests).await;
+        let wrote = writes.into_iter().zip(&results).any(|(writes, result)| writes && may_have_run(result));
         Replies::parse(batch, results, wrote)
     }
 
-    pub(super) async fn execute_all(&self, requests: &[Result<Request, Error>]) -> Vec<Result<Frame, Error>> {
-        let _invalidate: Vec<_> =
-            requests.iter().flatten().filter_map(|r| self.invalidate_after(r)).collect();
+    pub(super) async fn execute_all(
+        &self,
+        requests: Vec<Result<Request, Error>>,
+    ) -> Vec<Result<Frame, Error>> {
         let span = trace::batch(self, "PIPELINE", requests.len());
         let mut results = vec![None; requests.len()];
         let run = async {
-            let mut pending = Vec::new();
-            for (index, request) in requests.iter().enumerate() {
+            let mut plain = Vec::with_capacity(requests.len());
+            for (index, request) in requests.into_iter().enumerate() {
                 match request {
-                    Err(error) => results[index] = Some(Err(error.clone())),
-                    Ok(request) if request.class == Class::Plain => {
-                        pending.push(Pending::new(index, request));
-                    }
+                    Err(error) => results[index] = Some(Err(error)),
+                    Ok(request) if request.class == Class::Plain => plain.push((index, request)),
                     Ok(request) => {
-                        self.rounds(requests, std::mem::take(&mut pending), &mut results).await;
-                        results[index] = Some(self.dispatch(request, &span).await);
+                        self.run_by_node(std::mem::take(&mut plain), &mut results).await;
+                        results[index] = Some(self.submit(request, span.clone()).await);
                     }
                 }
             }
-            self.rounds(requests, pending, &mut results).await;
+            self.run_by_node(plain, &mut results).await;
         };
         span.instrument(run).await;
         results.into_iter().flatten().inspect(|result| self.record(&span, result)).collect()
     }
 
-    /// Sends the commands until each has its result.
-    async fn rounds<'a>(
-        &self,
-        requests: &'a [Result<Request, Error>],
-        mut pending: Vec<Pending<'a>>,
-        results: &mut Results,
-    ) {
-        let deadline = self.deadline();
-        if pending.iter().any(|one| one.request.publishes || !self.cluster.is_discovered())
-            && let Err(error) = Box::pin(self.cluster.await_recent(deadline)).await
-        {
-            return pending.iter().for_each(|one| results[one.index] = Some(Err(error.clone())));
-        }
+    /// Each node's commands are a call of their own, so that a node that fails holds up no other.
+    async fn run_by_node(&self, requests: Vec<(usize, Request)>, results: &mut Results) {
         // A read must not overtake a write on its way to a replica.
-        if pending.iter().all(|one| !one.request.writes && !one.request.publishes) {
-            pending.iter_mut().for_each(|one| one.target = Some(self.first_target(one.request)));
+        let only_reads = requests.iter().all(|(_, request)| !request.writes && !request.publishes);
+        let first_slot = requests.iter().find_map(|(_, request)| request.slot);
+        let mut parts: Vec<(Scope, Vec<usize>, Vec<Request>)> = Vec::new();
+        let (map_version, home_of) = self.cluster.homes();
+        for (index, request) in requests {
+            let home = home_of(request.slot.or(first_slot));
+            let at = parts.iter().position(|(scope, ..)| scope.home == home).unwrap_or(parts.len());
+            if at == parts.len() {
+                parts.push((Scope { home, map_version, ..Scope::default() }, Vec::new(), Vec::new()));
+            }
+            parts[at].1.push(index);
+            parts[at].2.push(request);
         }
-        while !pending.is_empty() {
-            let groups = self.grouped(std::mem::take(&mut pending));
-            let outcomes = join_all(groups.iter().map(|group| self.send_group(group, deadline))).await;
-            let mut longest = Duration::ZERO;
-            for ((target, mut one), outcome) in
-                groups.into_iter().flatten().zip(outcomes.into_iter().flatten())
-            {
-                let failure = (!outcome.as_ref().is_ok_and(|reply| reply.as_error().is_none()))
-                    .then(|| outcome.clone());
-                match self.next(one.request, &mut one.course, &target, outcome, deadline) {
-                    Next::Finish(result) => results[one.index] = Some(result),
-                    Next::Attempt(next, pause) => {
-                        longest = longest.max(pause);
-                        // This stands if the command cannot be retried.
-                        results[one.index] =
-                            failure.map(|failure| conclude(one.request, &target.node, failure));
-                        one.asked |= next.as_ref().is_some_and(|next| next.asking);
-                        pending.push(Pending { target: next, ..one });
-                    }
-                }
+        drop(home_of);
+        let mut calls = Vec::new();
+        for (scope, indices, requests) in parts {
+            let (client, requests) = (self.clone(), Arc::from(requests));
+            let scope = self.scope_of_all(&requests, scope);
+            let call = |ticket| async move { (indices, client.rounds(&requests, only_reads, ticket).await) };
+            calls.push(self.state.order.run(scope, call));
+        }
+        for (indices, part) in join_all(calls).await {
+            for (index, result) in indices.into_iter().zip(part) {
+                results[index] = result;
             }
-            if !pending.is_empty() {
-                pending = keep_order(requests, pending, results, self.cluster.is_sharded());
-            }
-            self.cluster.pause(longest).await;
         }
     }
 
-    /// The commands by connection.
-    fn grouped<'a>(&self, pending: Vec<Pending<'a>>) -> Vec<Vec<(Target, Pending<'a>)>> {
-        let mut groups: Vec<Vec<(Target, Pending<'a>)>> = Vec::new();
+    /// Sends the commands until each has its result.
+    async fn rounds(&self, requests: &[Request], only_reads: bool, ticket: Ticket) -> Results {
+        let deadline = self.deadline();
+        if (!self.cluster.is_discovered() || requests.iter().any(|request| request.publishes))
+            && let Err(error) = Box::pin(self.cluster.await_recent(deadline)).await
+        {
+            return vec![Some(Err(error)); requests.len()];
+        }
+        let mut results: Results = vec![None; requests.len()];
+        let mut pending =
+            Vec::from_iter(requests.iter().enumerate().map(|(index, request)| Pending::new(index, request)));
+        while let Some(turn) = ticket.turn(deadline).await {
+            pending.retain(|one| {
+                let may_be_overtaken =
+                    results[one.index].is_some() && !one.asked && !one.request.access.is_query();
+                let is_overtaken =
+                    may_be_overtaken && ticket.is_overtaken(&one.request.slots(), one.request.writes);
+                if is_overtaken {
+                    results[one.index] =
+                        results[one.index].take().map(|result| result.map_err(Error::overtaken));
+                }
+                !is_overtaken
+            });
+            let may_use_replicas = only_reads && results.iter().all(Option::is_none);
+            let groups = self.grouped(&pending, may_use_replicas);
+            let Some(outcomes) = self.send_groups(&groups, &pending, &ticket, &turn, deadline).await else {
+                ticket.wait_alone();
+                continue;
+            };
+            let was_answered = outcomes.iter().any(Result::is_ok);
+            let mut longest = Duration::ZERO;
+            let mut retries = Vec::new();
+            for ((target, at), outcome) in groups.into_iter().flatten().zip(outcomes) {
+                let one = &mut pending[at];
+                results[one.index] =
+                    Some(match self.next(one.request, &mut one.course, &target, outcome, deadline) {
+                        Next::Finish(result) => result,
+                        Next::Attempt(target, pause, error) => {
+                            longest = longest.max(pause);
+                            let asked = one.asked || target.as_ref().is_some_and(|target| target.asking);
+                            retries.push(Pending {
+                                target,
+                                asked,
+                                course: std::mem::take(&mut one.course),
+                                ..*one
+                            });
+                            Err(error)
+                        }
+                    });
+            }
+            let can_repeat = |(request, result): (&Request, &Option<_>)| {
+                result.as_ref().is_some_and(|result| !has_had_effect(request, result))
+            };
+            let may_have_missed =
+                turn.must_follow && was_answered && requests.iter().zip(&results).any(can_repeat);
+            let has_missed = may_have_missed && ticket.has_missed_write(deadline).await;
+            pending = if retries.is_empty() && !has_missed {
+                Vec::new()
+            } else {
+                keep_order(requests, retries, &mut results, has_missed, self.cluster.is_sharded())
+            };
+            if pending.is_empty() {
+                break;
+            }
+            let written = requests
+                .iter()
+                .zip(results.iter().flatten())
+                .filter(|(request, result)| request.writes && may_have_run(result));
+            ticket.wrote(&Vec::from_iter(written.flat_map(|(request, _)| request.slots())));
+            ticket.retry();
+            self.cluster.pause(longest).await;
+        }
+        for one in pending {
+            let failure = results[one.index].take().and_then(Result::err).filter(|_| one.target.is_none());
+            results[one.index] = Some(Err(failure.unwrap_or_else(timed_out_in_line)));
+        }
+        ticket.end(results.iter().flatten().any(may_have_run));
+        results
+    }
+
+    /// The targets of the commands, and their positions in `pending`, by connection.
+    fn grouped(&self, pending: &[Pending<'_>], may_use_replicas: bool) -> Vec<Vec<(Target, usize)>> {
+        let mut groups: Vec<Vec<(Target, usize)>> = Vec::new();
         let primary = self.cluster.fixed_targets();
-        for mut one in pending {
-            let target = one.target.take().unwrap_or_else(|| Target::primary(primary(one.request.slot)));
+        let first_slot = pending.iter().find_map(|one| one.request.slot);
+        for (at, one) in pending.iter().enumerate() {
+            let target = match &one.target {
+                Some(target) => target.clone(),
+                None if may_use_replicas && one.request.slot.is_some() => self.first_target(one.request),
+                None => Target::primary(primary(one.request.slot.or(first_slot))),
+            };
             let same =
                 |other: &Target| Arc::ptr_eq(&other.node, &target.node) && other.replica == target.replica;
             match groups.iter_mut().find(|group| same(&group[0].0)) {
-                Some(group) => group.push((target, one)),
-                None => groups.push(vec![(target, one)]),
+                Some(group) => group.push((target, at)),
+                None => groups.push(vec![(target, at)]),
             }
         }
         groups
     }
 
-    async fn send_group(&self, group: &[(Target, Pending<'_>)], deadline: Instant) -> Vec<Outcome> {
-        let (mut bytes, mut replies) = (Vec::new(), group.len());
-        for (target, one) in group {
-            if target.asking {
-                bytes.extend_from_slice(ASKING);
-                replies += 1;
-            }
-            bytes.extend_from_slice(&one.request.bytes);
+    /// The outcomes in the order of the groups, or `None` if the commands cannot be sent in this turn.
+    async fn send_groups(
+        &self,
+        groups: &[Vec<(Target, usize)>],
+        pending: &[Pending<'_>],
+        ticket: &Ticket,
+        turn: &Turn,
+        deadline: Instant,
+    ) -> Option<Vec<Outcome>> {
+        let may_lead = groups.len() == 1;
+        if turn.must_follow && groups.len() > 1 {
+            return None;
         }
-        let writes = group.iter().any(|(_, one)| one.request.writes);
-        let outlasts_stall = group.iter().any(|(target, _)| target.outlasts_stall);
-        let payload = Payload { outlasts_stall, ..Payload::new(bytes.into(), replies) };
-        let access = Request::access_of(group.iter().map(|(_, one)| one.request));
-        let Exchange { earlier, last, unconfirmed } =
-            self.exchange(&group[0].0, payload, access, writes, deadline).await;
-        let mut earlier = earlier.into_iter();
-        let outcome = |(target, one): &(Target, Pending<'_>)| {
-            let reply = earlier.nth(usize::from(target.asking)).map_or_else(|| last.clone(), Ok);
-            reply.map(|reply| confirmed(one.request, reply, unconfirmed))
-        };
-        group.iter().map(outcome).collect()
+        let mut exchanges = Vec::new();
+        for group in groups {
+            let requests = || group.iter().map(|&(_, at)| pending[at].request);
+            let mut payload = Payload::new(Bytes::new(), group.len());
+            let mut bytes = Vec::new();
+            for ((target, _), request) in group.iter().zip(requests()) {
+                if target.asking {
+                    bytes.extend_from_slice(ASKING);
+                    payload.replies += 1;
+                }
+                bytes.extend_from_slice(&request.bytes);
+                payload.outlasts_stall |= target.outlasts_stall;
+            }
+            payload.bytes = bytes.into();
+            let (target, first) = (&group[0].0, pending[group[0].1].request);
+            let (access, writes) = (Request::access_of(requests()), requests().any(|request| request.writes));
+            exchanges.push(self.exchange(
+                Attempt { ticket, turn, target, first, access, writes, may_lead, deadline },
+                payload,
+            ));
+        }
+        let mut outcomes = Vec::with_capacity(pending.len());
+        for (group, exchange) in groups.iter().zip(join_all(exchanges).await) {
+            let Exchange { earlier, last, unconfirmed } = exchange?;
+            let mut earlier = earlier.into_iter();
+            for (target, at) in group {
+                let reply = earlier.nth(usize::from(target.asking)).map_or_else(|| last.clone(), Ok);
+                outcomes.push(reply.map(|reply| confirmed(pending[*at].request, reply, unconfirmed)));
+            }
+        }
+        Some(outcomes)
     }
 }
 
-/// The next round, in order: the retries that no write has overtaken, and the commands that have missed a retried write.
+/// The next round, in order: the retries that no write has overtaken, and the commands that have missed a retried write. With
+/// `has_missed`, an earlier call has such a write.
 fn keep_order<'a>(
-    requests: &'a [Result<Request, Error>],
+    requests: &'a [Request],
     mut retries: Vec<Pending<'a>>,
     results: &mut Results,
+    has_missed: bool,
     sharded: bool,
 ) -> Vec<Pending<'a>> {
     let scope = |request: &Request| request.slot.filter(|_| sharded);
-    let has_effect = |request: &Request| request.writes || !request.repeatable;
     retries.sort_by_key(|one| one.index);
     let (mut changed, mut candidates) = (HashSet::new(), Vec::new());
     for (index, (request, result)) in requests.iter().zip(results).enumerate().rev() {
-        let (Ok(request), Some(result)) = (request, result) else { continue };
+        let Some(result) = result else { continue };
         match retries.pop_if(|one| one.index == index) {
             Some(one) if one.asked || !changed.contains(&scope(request)) => candidates.push((one, true)),
             Some(_) => *result = result.clone().map_err(Error::overtaken),
-            None if has_effect(request) && may_have_run(result) => _ = changed.insert(scope(request)),
+            None if has_had_effect(request, result) => _ = changed.insert(scope(request)),
             None => candidates.push((Pending::new(index, request), false)),
         }
     }
-    changed.clear();
+    let mut retried = HashSet::new();
     let next = candidates.into_iter().rev().filter_map(|(one, is_retry)| {
-        if is_retry && !one.asked && has_effect(one.request) {
-            changed.insert(scope(one.request));
+        let scope = scope(one.request);
+        if is_retry && !one.asked && (one.request.writes || !one.request.repeatable) {
+            retried.insert(scope);
         }
-        (is_retry || changed.contains(&scope(one.request))).then_some(one)
+        (is_retry || retried.contains(&scope) || (has_missed && !changed.contains(&scope))).then_some(one)
     });
     next.collect()
 }

@@ -8,9 +8,12 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use nuthatch_proto::resp::Frame;
+use tokio::time::Instant;
 
+use super::scope::timed_out_in_line;
 use super::{Client, may_have_run};
 use crate::backoff::{Backoff, after};
+use crate::order::{Scope, Ticket};
 use crate::request::Request;
 use crate::router::{Course, Step};
 use crate::{Command, Effect, Error, ErrorKind};
@@ -27,17 +30,37 @@ impl Client {
     }
 
     pub(crate) async fn on_primaries(&self, request: &Request) -> Result<Vec<Result<Frame, Error>>, Error> {
-        let (deadline, mut backoff) = (self.deadline(), Backoff::default());
+        let (client, request, deadline) = (self.clone(), request.clone(), self.deadline());
+        let call = |ticket: Ticket| async move {
+            if !request.access.is_query() && !ticket.await_earlier(deadline).await {
+                return Err(timed_out_in_line());
+            }
+            let calls = ticket.enclose(client.ask_primaries(&request, deadline));
+            if request.access.is_query() {
+                ticket.step_aside();
+            }
+            calls.await
+        };
+        self.state.order.run(Scope::all(), call).await
+    }
+
+    async fn ask_primaries(
+        &self,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<Vec<Result<Frame, Error>>, Error> {
+        let mut backoff = Backoff::default();
         self.cluster.discover(deadline).await?;
         if !self.is_cluster() {
-            return Ok(vec![self.execute(request).await]);
+            return Ok(vec![self.execute(request.clone()).await]);
         }
         let (mut map, mut nodes) = self.cluster.confirmed_map(deadline).await?;
         let (mut results, mut has_run) = (HashMap::new(), false);
         let mut error = loop {
-            let client = self.with_deadline(deadline.saturating_duration_since(tokio::time::Instant::now()));
+            let client = self.with_deadline(deadline.saturating_duration_since(Instant::now()));
             nodes.retain(|node| !results.contains_key(node.address()));
-            let calls = Vec::from_iter(nodes.iter().map(|node| client.execute_at(request, Arc::clone(node))));
+            let calls =
+                Vec::from_iter(nodes.iter().map(|node| client.execute_at(request.clone(), Arc::clone(node))));
             let mut failure = None;
             for (result, node) in join_all(calls).await.into_iter().zip(&nodes) {
                 has_run |= may_have_run(&result);

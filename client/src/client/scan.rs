@@ -139,7 +139,7 @@ impl Scan {
     }
 
     async fn ask<T>(&self, node: &Arc<Node>, command: Command<T>) -> Result<T, Error> {
-        self.client.execute_at(&command.request?, Arc::clone(node)).await.and_then(command.parse)
+        self.client.execute_at(command.request?, Arc::clone(node)).await.and_then(command.parse)
     }
 }
 

@@ -10,12 +10,15 @@ use nuthatch_proto::resp::Frame;
 use nuthatch_proto::slot::Slot;
 use tokio::time::{Instant, sleep};
 
-use super::Client;
-use super::call::{Next, Outcome, Target, conclude, outcome_of};
+use super::call::{Next, Target, outcome_of};
+use super::scope::timed_out_in_line;
+use super::{Client, may_have_run};
 use crate::backoff::Backoff;
 use crate::batch::{Batch, Replies, Requests};
-use crate::connection::Failure;
+use crate::connection::{Failure, Payload};
 use crate::node::{Lease, Purpose};
+use crate::order::{Caller, Scope, Ticket};
+use crate::pool::Access;
 use crate::reply::elements;
 use crate::request::{Class, Request};
 use crate::router::Course;
@@ -47,16 +50,18 @@ impl Client {
     /// [`Effect::Unknown`].
     #[doc = call_errors!()]
     pub async fn atomic<B: Batch>(&self, batch: B) -> Result<B::Output, Error> {
-        self.discovered().await?;
-        let (transaction, commands) = self.prepare(&batch, None)?;
-        let _invalidate: Vec<_> =
-            commands.iter().filter_map(|command| self.invalidate_after(command)).collect();
-        let reply = self.execute(&transaction).await?;
-        parse(batch, &transaction, &commands, reply)
+        let run = async {
+            let transaction = self.prepare(&batch, None)?;
+            let reply = self.execute(transaction.clone()).await?;
+            parse(batch, &transaction, reply)
+        };
+        self.once_discovered(run).await?
     }
 
     /// An optimistic transaction. `prepare` reads the watched keys and returns the commands to run atomically. It is
     /// called again whenever a key has changed meanwhile, until the deadline.
+    ///
+    /// The task's later calls on the watched keys wait for the transaction, except those that `prepare` makes.
     ///
     /// ```no_run
     /// # async fn example(client: nuthatch_client::Client) -> Result<(), nuthatch_client::Error> {
@@ -90,12 +95,22 @@ impl Client {
     pub async fn try_transaction<B: Batch, E: From<Error>, F: Future<Output = Result<B, E>>>(
         &self,
         keys: impl ArgList,
+        prepare: impl FnMut(Watch) -> F,
+    ) -> Result<B::Output, E> {
+        let request = watch_request(keys)?;
+        let scope = Scope { slots: request.slots().into(), ..Scope::default() };
+        let ticket = self.state.order.reserve(Caller::current(), scope);
+        ticket.enclose(self.repeat_transaction(&request, prepare)).await
+    }
+
+    async fn repeat_transaction<B: Batch, E: From<Error>, F: Future<Output = Result<B, E>>>(
+        &self,
+        request: &Request,
         mut prepare: impl FnMut(Watch) -> F,
     ) -> Result<B::Output, E> {
-        let request = Request::unchecked(Args::new("WATCH").args(keys))?;
         let (deadline, mut backoff) = (self.deadline(), Backoff::default());
         loop {
-            let watch = self.start_watch(&request, deadline).await?;
+            let watch = self.start_watch(request, deadline).await?;
             match prepare(watch.clone()).await {
                 Ok(batch) => {
                     if let Some(output) = watch.exec(batch).await? {
@@ -120,12 +135,12 @@ impl Client {
     /// Watches keys for one attempt of an optimistic transaction. [`Self::transaction`] adds the retries.
     #[doc = call_errors!()]
     pub async fn watch(&self, keys: impl ArgList) -> Result<Watch, Error> {
-        self.start_watch(&Request::unchecked(Args::new("WATCH").args(keys))?, self.deadline()).await
+        self.start_watch(&watch_request(keys)?, self.deadline()).await
     }
 
     async fn start_watch(&self, request: &Request, deadline: Instant) -> Result<Watch, Error> {
+        self.await_earlier(request, deadline).await?;
         self.cluster.discover(deadline).await?;
-        let request = &Request { repeatable: true, ..request.clone() };
         let purpose = Purpose { profile: self.durability().0, blocking: false };
         let (mut course, mut next) = (Course::default(), None);
         loop {
@@ -150,7 +165,7 @@ impl Client {
                         Watch(Arc::new(Inner { client, target, slot, lease, interrupted, finished }))
                     });
                 }
-                Next::Attempt(target, pause) => {
+                Next::Attempt(target, pause, _) => {
                     drop(lease);
                     self.cluster.pause(pause).await;
                     next = target;
@@ -159,12 +174,11 @@ impl Client {
         }
     }
 
-    /// The transaction and its commands.
-    fn prepare(&self, batch: &impl Batch, watched: Option<Slot>) -> Result<(Request, Vec<Request>), Error> {
+    fn prepare(&self, batch: &impl Batch, watched: Option<Slot>) -> Result<Request, Error> {
         let commands = Requests::of(batch).into_iter().collect::<Result<Vec<_>, _>>()?;
         commands.iter().try_for_each(refuse_durability)?;
         let slot = self.common_slot(watched, &commands)?;
-        Ok((Request::transaction(&commands, slot), commands))
+        Ok(Request::transaction(commands, slot))
     }
 
     fn common_slot(&self, watched: Option<Slot>, commands: &[Request]) -> Result<Option<Slot>, Error> {
@@ -190,8 +204,7 @@ impl Watch {
         }
         refuse_durability(&request)?;
         client.common_slot(*slot, std::slice::from_ref(&request))?;
-        let _invalidate = client.invalidate_after(&request);
-        self.send(&request).await.and_then(command.parse)
+        self.send(request).await.and_then(command.parse)
     }
 
     /// Runs the commands atomically. Returns `None`, and runs nothing, if a watched key has changed or the watch was lost
@@ -201,52 +214,72 @@ impl Watch {
     /// The watch has been executed before, or the transaction fails as in [`Client::atomic`].
     pub async fn exec<B: Batch>(self, batch: B) -> Result<Option<B::Output>, Error> {
         let Inner { client, slot, lease, interrupted, finished, .. } = &*self.0;
-        let (transaction, commands) = client.prepare(&batch, *slot)?;
+        let transaction = client.prepare(&batch, *slot)?;
         if finished.swap(true, Ordering::Relaxed) {
             return Err(already_finished());
         }
         if interrupted.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let _invalidate: Vec<_> =
-            commands.iter().filter_map(|command| client.invalidate_after(command)).collect();
-        match self.send(&transaction).await {
+        match self.send(transaction.clone()).await {
             Ok(reply) => {
                 lease.mark_reusable();
-                if reply == Frame::Null {
-                    Ok(None)
-                } else {
-                    parse(batch, &transaction, &commands, reply).map(Some)
-                }
+                if reply == Frame::Null { Ok(None) } else { parse(batch, &transaction, reply).map(Some) }
             }
             Err(_) if interrupted.load(Ordering::Relaxed) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn send(&self, request: &Request) -> Result<Frame, Error> {
-        let Inner { client, target, lease, interrupted, .. } = &*self.0;
-        let (span, deadline) = (trace::command(client, request), client.deadline());
+    async fn send(&self, request: Request) -> Result<Frame, Error> {
+        let Inner { client, target, .. } = &*self.0;
+        let span = trace::command(client, &request);
         span.node(&target.node);
-        let mut exchange = span
-            .instrument(client.call_fresh(target, lease, target.payload(request), request.writes, deadline))
-            .await;
-        let conflict = request.replies > 1 && exchange.last == Ok(Frame::Null);
-        if request.writes && !conflict && !exchange.last.as_ref().is_err_and(|failure| failure.unsent) {
-            client.state.writers.note(&target.node, lease);
-            client.confirm(lease, &mut exchange, deadline).await;
-        }
-        let outcome: Outcome = outcome_of(request, target, exchange);
-        let result = match client.next(request, &mut Course::default(), target, outcome.clone(), deadline) {
-            Next::Finish(result) => result,
-            Next::Attempt(..) => {
-                interrupted.store(true, Ordering::Relaxed);
-                conclude(request, &target.node, outcome)
-            }
-        };
+        let watch = self.clone();
+        let call = client.state.order.run(client.scope(&request), |ticket| async move {
+            let result = watch.send_in_turn(&request, &ticket).await;
+            ticket.end(may_have_run(&result));
+            result
+        });
+        let result = span.instrument(call).await;
         client.record(&span, &result);
         result
     }
+
+    async fn send_in_turn(&self, request: &Request, ticket: &Ticket) -> Result<Frame, Error> {
+        let Inner { client, target, lease, interrupted, .. } = &*self.0;
+        let deadline = client.deadline();
+        ticket.turn_alone(deadline).await.ok_or_else(timed_out_in_line)?;
+        let payload = Payload { hold: request.writes.then(|| ticket.hold(true)), ..target.payload(request) };
+        let mut exchange = client.call_fresh(target, lease, payload, request.writes, deadline, || ()).await;
+        let conflict = request.replies > 1 && exchange.last == Ok(Frame::Null);
+        if request.writes && !conflict && !exchange.is_unsent() {
+            client.cluster.writers.note(&target.node, lease);
+            client.confirm(lease, &mut exchange, deadline).await;
+        }
+        match client.next(
+            request,
+            &mut Course::default(),
+            target,
+            outcome_of(request, target, exchange),
+            deadline,
+        ) {
+            Next::Finish(result) => result,
+            Next::Attempt(_, _, error) => {
+                interrupted.store(true, Ordering::Relaxed);
+                Err(error)
+            }
+        }
+    }
+}
+
+/// `WATCH` counts as a read.
+fn watch_request(keys: impl ArgList) -> Result<Request, Error> {
+    Ok(Request {
+        repeatable: true,
+        access: Access::READ,
+        ..Request::unchecked(Args::new("WATCH").args(keys))?
+    })
 }
 
 /// The setting would stay on a connection that others use afterwards.
@@ -262,19 +295,14 @@ fn already_finished() -> Error {
 }
 
 /// Converts the reply of `EXEC`.
-fn parse<B: Batch>(
-    batch: B,
-    transaction: &Request,
-    commands: &[Request],
-    reply: Frame,
-) -> Result<B::Output, Error> {
+fn parse<B: Batch>(batch: B, transaction: &Request, reply: Frame) -> Result<B::Output, Error> {
     let result = |(reply, command): (Frame, &Request)| match reply.as_error() {
         Some(text) => Err(Error::new(ErrorKind::Server(text.to_owned()), command.atomicity.effect_of(text))),
         None => Ok(reply),
     };
     Replies::parse(
         batch,
-        elements(reply)?.into_iter().zip(commands).map(result).collect(),
+        elements(reply)?.into_iter().zip(transaction.commands()).map(result).collect(),
         transaction.writes,
     )
 }

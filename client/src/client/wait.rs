@@ -1,9 +1,6 @@
 //! The commands that concern a connection's earlier or later writes: `WAIT`, `WAITAOF` and `CLIENT DURABILITY`.
-//!
-//! `WAIT` covers only the writes of the connection that it is sent on, so the client remembers which connections wrote.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -12,67 +9,22 @@ use tokio::time::Instant;
 
 use super::Client;
 use super::call::conclude;
+use super::scope::timed_out_in_line;
 use crate::args::millis;
 use crate::backoff::after;
-use crate::connection::{Connection, Exchange, Payload, lock};
+use crate::connection::{Connection, Exchange, Payload};
 use crate::node::Node;
 use crate::options::Durability;
-use crate::request::Request;
-use crate::{Args, Error, FromReply};
+use crate::order::Ticket;
+use crate::request::{Class, Request};
+use crate::writers::Writer;
+use crate::{Args, Error, FromReply, lock};
 
 /// A shared connection waits this long at a time, so that its other callers get their turns.
 const SLICE: Duration = Duration::from_millis(10);
 
-/// A connection that has carried writes.
-struct Writer {
-    node: Weak<Node>,
-    connection: Arc<Connection>,
-    /// The last successful wait: how many writes it covered, and its counts.
-    confirmed: Mutex<(u64, Vec<i64>)>,
-}
-
-impl Writer {
-    fn is_gone(&self) -> bool {
-        !self.connection.is_open() || self.node.strong_count() == 0
-    }
-
-    fn has_new_writes(&self) -> bool {
-        lock(&self.confirmed).0 < self.connection.writes.load(Ordering::Relaxed)
-    }
-}
-
-#[derive(Default)]
-struct Ledger {
-    writers: Vec<Arc<Writer>>,
-    /// A connection with unconfirmed writes has ended since the last wait.
-    lost: bool,
-}
-
-impl Ledger {
-    fn prune(&mut self) {
-        for gone in self.writers.extract_if(.., |writer| writer.is_gone()) {
-            self.lost |= gone.has_new_writes();
-        }
-    }
-}
-
-/// The connections of a client that have carried writes.
-#[derive(Default)]
-pub(super) struct Writers(Mutex<Ledger>);
-
-impl Writers {
-    pub(super) fn note(&self, node: &Arc<Node>, connection: &Arc<Connection>) {
-        if connection.writes.load(Ordering::Acquire) > 0 {
-            connection.writes.fetch_add(1, Ordering::Relaxed);
-            return;
-        }
-        let mut ledger = lock(&self.0);
-        if connection.writes.fetch_add(1, Ordering::Release) == 0 {
-            ledger.prune();
-            let (node, connection) = (Arc::downgrade(node), Arc::clone(connection));
-            ledger.writers.push(Arc::new(Writer { node, connection, confirmed: Mutex::default() }));
-        }
-    }
+fn lowest(a: &[i64], b: &[i64]) -> Vec<i64> {
+    a.iter().zip(b).map(|(a, b)| *a.min(b)).collect()
 }
 
 fn satisfies(counts: &[i64], wanted: &[i64]) -> bool {
@@ -107,29 +59,45 @@ impl Client {
         reply.is_ok()
     }
 
+    /// Runs one of the raw commands after the task's earlier calls. Later calls need not wait for the replicas.
+    pub(super) async fn run_for_connections(
+        &self,
+        request: &Request,
+        ticket: Ticket,
+        deadline: Instant,
+    ) -> Result<Frame, Error> {
+        if !ticket.await_earlier(deadline).await {
+            return Err(timed_out_in_line());
+        }
+        if request.class == Class::Durability {
+            return self.set_durability(request).await;
+        }
+        drop(ticket);
+        self.wait(request).await
+    }
+
     /// A raw `WAIT` or `WAITAOF`: the lowest counts of all connections that have written.
-    pub(super) async fn wait(&self, request: &Request) -> Result<Frame, Error> {
+    async fn wait(&self, request: &Request) -> Result<Frame, Error> {
         let number = |word| str::from_utf8(word).ok()?.parse::<i64>().ok().filter(|&n| n >= 0);
         let numbers: Option<Vec<_>> = request.words().skip(1).map(number).collect();
         let is_valid = |numbers: &Vec<i64>| request.spec.is_some_and(|spec| spec.arity_ok(numbers.len() + 1));
         let Some(mut wanted) = numbers.filter(is_valid) else { return self.anywhere(request).await };
         let timeout =
             wanted.pop().filter(|&ms| ms > 0).map_or(Duration::MAX, |ms| Duration::from_millis(ms as u64));
-        let (writers, lost) = {
-            let mut ledger = lock(&self.state.writers.0);
-            ledger.prune();
-            (ledger.writers.clone(), std::mem::take(&mut ledger.lost))
-        };
-        let counts = if lost {
-            vec![0; wanted.len()]
-        } else if writers.is_empty() {
+        let (writers, ended) = self.cluster.writers.take();
+        let ended = if wanted.len() == 1 { &ended[..1] } else { &ended[1..] };
+        let wanted = lowest(&wanted, ended);
+        let all = if writers.is_empty() {
             let node = self.cluster.target(None);
-            self.wait_on(request, &node, &node.shared(self.durability().0), &wanted, after(timeout)).await?
+            vec![
+                self.wait_on(request, &node, &node.shared(self.durability().0), &wanted, after(timeout))
+                    .await?,
+            ]
         } else {
-            let all = writers.iter().map(|writer| self.wait_for(request, writer, &wanted, after(timeout)));
-            let lowest = |a: Vec<i64>, b: Vec<i64>| a.into_iter().zip(b).map(|(a, b)| a.min(b)).collect();
-            try_join_all(all).await?.into_iter().reduce(lowest).unwrap_or_default()
+            try_join_all(writers.iter().map(|writer| self.wait_for(request, writer, &wanted, after(timeout))))
+                .await?
         };
+        let counts = all.iter().fold(ended.to_vec(), |least, counts| lowest(&least, counts));
         Ok(match counts[..] {
             [replicas] => Frame::Integer(replicas),
             _ => Frame::Array(counts.into_iter().map(Frame::Integer).collect()),
@@ -179,7 +147,7 @@ impl Client {
     }
 
     /// A raw `CLIENT DURABILITY`. The level takes effect once a server has accepted it.
-    pub(super) async fn set_durability(&self, request: &Request) -> Result<Frame, Error> {
+    async fn set_durability(&self, request: &Request) -> Result<Frame, Error> {
         let level = match &request.words().skip(2).map(<[u8]>::to_ascii_uppercase).collect::<Vec<_>>()[..] {
             [level] if level == b"ASYNC" => Durability::Async,
             [level] if level == b"INSYNC" => Durability::InSync,

@@ -21,9 +21,11 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::wire::{BUFFER_KEPT, Wire, ended, lost, stalled};
 use super::{
-    Caller, Envelope, Exchange, Failure, Observer, Queue, Shared, Status, held_up, lock, shutting_down,
+    Envelope, Exchange, Failure, Observer, Queue, Shared, Status, Unanswered, held_up, shutting_down,
 };
 use crate::error::ErrorKind;
+use crate::lock;
+use crate::order::{Caller, Hold};
 
 /// No more requests are taken while so many bytes wait to be written.
 const OUTPUT_HIGH: usize = 64 * 1024;
@@ -46,6 +48,8 @@ struct Waiter {
     outlasts_stall: bool,
     is_movable: bool,
     caller: Option<Caller>,
+    hold: Option<Hold>,
+    started: Option<oneshot::Sender<()>>,
     deadline: Instant,
 }
 
@@ -111,34 +115,37 @@ impl Session {
         }
     }
 
-    pub(super) async fn run(mut self, connect: impl Future<Output = Result<Wire, ErrorKind>>) {
+    pub(super) async fn run(
+        mut self,
+        connect: impl Future<Output = Result<Wire, ErrorKind>>,
+    ) -> Option<Unanswered> {
         let mut connect = pin!(connect);
         let opened = poll_fn(|cx| {
             self.poll_queue(cx)?;
             self.poll_timer(cx)?;
             connect.as_mut().poll(cx)
         });
-        self.reason = match opened.await {
-            Ok(mut wire) => {
-                (self.connected, self.progress, self.retired_at) = (true, true, None);
-                self.round_trip = wire.round_trip;
-                *lock(&self.shared.login) = wire.login.take();
-                self.shared.health.set_status(Status::Busy);
-                self.shared.environment.counters.connections_opened.add(1);
-                let reason =
-                    poll_fn(|cx| self.poll(&mut wire, cx).err().map_or(Poll::Pending, Poll::Ready)).await;
-                wire.close(&reason);
-                reason
-            }
-            Err(reason) => reason,
-        };
+        let mut wire = opened.await.map_err(|reason| self.reason = reason).ok()?;
+        (self.connected, self.progress, self.retired_at) = (true, true, None);
+        self.round_trip = wire.round_trip;
+        *lock(&self.shared.login) = wire.login.take();
+        self.shared.health.set_status(Status::Busy);
+        self.shared.environment.counters.connections_opened.add(1);
+        self.reason = poll_fn(|cx| self.poll(&mut wire, cx).err().map_or(Poll::Pending, Poll::Ready)).await;
+        wire.report_end(&self.reason);
+        let mut holds = Vec::new();
+        for waiter in &mut self.waiting {
+            let may_run = self.written >= waiter.runs_from;
+            holds.extend(waiter.hold.take().filter(|hold| may_run && hold.changes_data));
+        }
+        (!holds.is_empty()).then_some(Unanswered { wire, holds })
     }
 
     /// Does all that can be done without waiting.
     fn poll(&mut self, wire: &mut Wire, cx: &mut Context<'_>) -> Result<(), ErrorKind> {
         let waiting_before = self.waiting.len();
         while let Poll::Ready(frame) = wire.poll_frame(cx) {
-            self.deliver(frame?)?;
+            self.deliver(frame.inspect_err(|_| wire.is_broken = true)?)?;
         }
         if take(&mut wire.received) {
             (self.progress, self.retired_at) = (true, None);
@@ -159,7 +166,7 @@ impl Session {
         self.has_yielded = false;
         loop {
             let more = self.poll_queue(cx)?;
-            self.poll_write(wire, cx)?;
+            self.poll_write(wire, cx).inspect_err(|_| wire.is_broken = true)?;
             if !more || self.output.len() >= OUTPUT_HIGH {
                 return self.poll_timer(cx);
             }
@@ -168,17 +175,23 @@ impl Session {
 
     fn deliver(&mut self, frame: Frame) -> Result<(), ErrorKind> {
         if let Frame::Push(push) = &frame {
-            self.observer.iter().for_each(|observer| observer.pushed(push));
+            if let (Some(observer), [kind, keys]) = (&self.observer, &push[..])
+                && kind.as_text() == Some("invalidate")
+            {
+                observer.invalidate(keys);
+            }
             return Ok(());
         }
         let first = self.waiting.front_mut().ok_or(ErrorKind::Unsolicited)?;
         first.missing -= 1;
         if first.missing > 0 {
+            first.started = None;
             first.earlier.push(frame);
         } else {
             if self.oldest_since.take().is_some() {
                 self.shared.health.set_status(Status::Busy);
             }
+            first.hold = None;
             first.finish(Ok(frame));
             self.waiting.pop_front();
         }
@@ -213,6 +226,8 @@ impl Session {
                 outlasts_stall: payload.outlasts_stall,
                 is_movable: payload.is_movable,
                 caller: payload.caller,
+                hold: payload.hold,
+                started: payload.started,
                 deadline,
             });
             commands += payload.replies;
@@ -353,8 +368,9 @@ impl Session {
         }
     }
 
+    /// Later calls may be waiting for a hold.
     fn has_callers(&self) -> bool {
-        self.waiting.iter().any(|waiter| waiter.is_awaited() && !waiter.refreshes)
+        self.waiting.iter().any(|waiter| waiter.hold.is_some() || (waiter.is_awaited() && !waiter.refreshes))
             || lock(&self.shared.queue).envelopes.iter().any(|envelope| !envelope.payload.refreshes)
     }
 
@@ -426,7 +442,9 @@ mod tests {
         fn new(capacity: usize) -> Self {
             let (client, server) = duplex(capacity);
             let environment = Environment::new(Options { queue_bytes: 100, ..Options::new(Vec::new()) });
-            let connection = Connection::spawn(&environment, async { Ok(Wire::new(Box::new(client))) }, None);
+            let (connection, session) =
+                Connection::new(environment, async { Ok(Wire::new(Box::new(client))) }, None);
+            tokio::spawn(session.map(drop));
             Self { server, connection: Arc::new(connection) }
         }
 

@@ -38,12 +38,26 @@ pub(crate) enum Profile {
     InSync,
     Replica,
     Sentinel,
-    #[cfg_attr(not(feature = "near-cache"), expect(dead_code, reason = "only the near cache tracks keys"))]
     Tracking,
 }
 
 impl Profile {
     pub(crate) const COUNT: usize = 6;
+}
+
+/// How the server knows a connection.
+pub(crate) struct Identity {
+    pub(crate) id: String,
+    pub(crate) address: String,
+}
+
+impl Identity {
+    /// Reads the reply to `CLIENT INFO`. All connections to a Unix socket have the same address.
+    fn parse(reply: &Frame) -> Option<Self> {
+        let field =
+            |name| reply.as_text()?.split(' ').find_map(|field| field.strip_prefix(name)).map(str::to_owned);
+        Some(Self { id: field("id=")?, address: field("addr=").filter(|address| !address.ends_with(":0"))? })
+    }
 }
 
 /// An established connection.
@@ -57,6 +71,9 @@ pub(crate) struct Wire {
     pub(super) round_trip: Duration,
     /// How many of the next replies nobody waits for.
     ignored: usize,
+    pub(crate) identity: Option<Identity>,
+    /// Whether reading or writing has failed.
+    pub(crate) is_broken: bool,
     /// The availability zone that the server announced.
     pub(crate) zone: Option<String>,
     /// Whether the server is a member of a cluster with `cluster-layout single`.
@@ -77,6 +94,8 @@ impl Wire {
             login: None,
             round_trip: Duration::ZERO,
             ignored: 0,
+            identity: None,
+            is_broken: false,
             zone: None,
             single_layout: false,
             connected: None,
@@ -142,11 +161,17 @@ impl Wire {
         self.require(setup).await
     }
 
-    /// Closes the connection, and reports why.
-    pub(crate) fn close(self, reason: &ErrorKind) {
-        if let Some(mut connected) = self.connected {
+    /// Reports why the connection ends.
+    pub(crate) fn report_end(&mut self, reason: &ErrorKind) {
+        if let Some(mut connected) = self.connected.take() {
             connected.reason = reason.clone();
         }
+    }
+
+    /// Closes this side, and returns when the server has closed its own.
+    pub(crate) async fn drain(&mut self) {
+        let _ = self.socket.shutdown().await;
+        let _ = tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await;
     }
 
     async fn log_in(&mut self, environment: &Environment) -> Result<(), ErrorKind> {
@@ -176,7 +201,7 @@ impl Wire {
             self.resp3 = true;
             self.single_layout = field(&reply, "cluster_layout") == Some("single");
             self.zone = field(&reply, "availability_zone").map(str::to_owned);
-            return if has_setinfo(&reply) { self.name_library().await } else { Ok(()) };
+            return self.introduce(&reply).await;
         };
         if !knows_no_resp3(refusal) {
             return Err(ErrorKind::Handshake(refusal.to_owned()));
@@ -188,12 +213,19 @@ impl Wire {
     }
 
     /// Adds no round trip, and works on if the user lacks the permission.
-    async fn name_library(&mut self) -> Result<(), ErrorKind> {
-        for (attribute, value) in
-            [("LIB-NAME", env!("CARGO_PKG_NAME")), ("LIB-VER", env!("CARGO_PKG_VERSION"))]
-        {
-            self.send(&["CLIENT", "SETINFO", attribute, value]).await?;
-            self.ignored += 1;
+    async fn introduce(&mut self, hello: &Frame) -> Result<(), ErrorKind> {
+        let commands: [(_, &[&str]); 3] = [
+            ([7, 2], &["CLIENT", "SETINFO", "LIB-NAME", env!("CARGO_PKG_NAME")]),
+            ([7, 2], &["CLIENT", "SETINFO", "LIB-VER", env!("CARGO_PKG_VERSION")]),
+            ([6, 2], &["CLIENT", "INFO"]),
+        ];
+        let version = field(hello, "version").unwrap_or_default().split('.');
+        for (since, command) in commands {
+            // An older server would count the command as an error.
+            if version.clone().map(|number| number.parse().unwrap_or(0_u32)).ge(since) {
+                self.send(command).await?;
+                self.ignored += 1;
+            }
         }
         Ok(())
     }
@@ -236,6 +268,7 @@ impl Wire {
                         return Poll::Ready(Ok(frame));
                     }
                     self.ignored -= 1;
+                    self.identity = Identity::parse(&frame);
                     continue;
                 }
             }
@@ -264,12 +297,6 @@ pub(crate) fn ended(moved: io::Result<usize>) -> Result<usize, ErrorKind> {
         Ok(moved) => Ok(moved),
         Err(error) => Err(lost(&error)),
     }
-}
-
-/// Whether the reply to `HELLO` is that of version 7.2 or later. An older server would count `CLIENT SETINFO` as an error.
-fn has_setinfo(hello: &Frame) -> bool {
-    let numbers = field(hello, "version").unwrap_or_default().split('.');
-    numbers.map(|number| number.parse().unwrap_or(0)).ge([7_u32, 2])
 }
 
 /// Whether the refusal of `HELLO 3` means that only RESP2 is spoken, not that the client is unwelcome.

@@ -8,28 +8,34 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::connection::lock;
+use crate::lock;
 
 /// A key, and the token of its lease if it has one.
 type Id = (Bytes, Option<Bytes>);
 
-/// When a load began, and its value.
+/// A loaded value, and the time up to which it is known to be current.
 type Loaded = Option<(Instant, Bytes)>;
 
 #[derive(Default)]
-pub(crate) struct Flights(Mutex<HashMap<Id, watch::Receiver<Loaded>>>);
+pub(crate) struct Flights(Mutex<HashMap<Id, watch::Sender<Loaded>>>);
 
 impl Flights {
     /// Leads the flight, unless it is under way.
     pub(super) fn lead(&self, key: &Bytes, token: Option<&Bytes>) -> Result<Leader<'_>, Follower> {
         let id = (key.clone(), token.cloned());
         match lock(&self.0).entry(id.clone()) {
-            Entry::Occupied(flight) => Err(Follower(flight.get().clone())),
+            Entry::Occupied(flight) => Err(Follower(flight.get().subscribe())),
             Entry::Vacant(place) => {
-                let result = watch::Sender::new(None);
-                place.insert(result.subscribe());
-                Ok(Leader { flights: self, id, began: Instant::now(), result })
+                place.insert(watch::Sender::new(None));
+                Ok(Leader { flights: self, id })
             }
+        }
+    }
+
+    /// Gives a flight's followers their value, whoever leads it.
+    pub(super) fn finish(&self, key: &Bytes, token: Option<&Bytes>, loaded: (Instant, Bytes)) {
+        if let Some(result) = lock(&self.0).remove(&(key.clone(), token.cloned())) {
+            result.send_replace(Some(loaded));
         }
     }
 }
@@ -38,14 +44,6 @@ impl Flights {
 pub(super) struct Leader<'a> {
     flights: &'a Flights,
     id: Id,
-    began: Instant,
-    result: watch::Sender<Loaded>,
-}
-
-impl Leader<'_> {
-    pub(super) fn finish(self, value: &Bytes) {
-        self.result.send_replace(Some((self.began, value.clone())));
-    }
 }
 
 impl Drop for Leader<'_> {
@@ -57,8 +55,9 @@ impl Drop for Leader<'_> {
 pub(super) struct Follower(watch::Receiver<Loaded>);
 
 impl Follower {
-    pub(super) async fn result(mut self) -> Loaded {
+    /// The leader's value, unless it may have been outdated at `since`.
+    pub(super) async fn value(mut self, since: Instant) -> Option<Bytes> {
         while self.0.changed().await.is_ok() {}
-        self.0.borrow().clone()
+        self.0.borrow().clone().filter(|(current_until, _)| *current_until >= since).map(|(_, value)| value)
     }
 }

@@ -1,5 +1,8 @@
 //! The lease that decides who loads a key: a key in the same slot, which holds a random token and expires unless its holder
-//! renews it. Only the holder can store the value, and only if the key has not been written meanwhile.
+//! renews it. Only a caller with the token can store the value, and only if the key has not been written meanwhile.
+//!
+//! A caller that has waited long enough loads under the holder's token, and the first to finish stores. Taking the lease away
+//! instead would keep a key uncached for as long as its loads are slow.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -10,26 +13,39 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::LoadOptions;
+use super::cache::Cache;
 use crate::args::millis;
-use crate::backoff::random;
+use crate::backoff::{after, random};
+use crate::order::{Caller, Scope};
 use crate::pool::Access;
-use crate::{Args, Client, Command, Error, FromReply, Script};
+use crate::{Args, Command, Effect, Error, FromReply, Script};
 
-/// ARGV of every script: the token, the stale period, and the digest of a value that counts as missing.
-const READ: &str = "local holder, value = redis.call('GET', KEYS[2]), redis.call('GET', KEYS[1])
+const TOKEN_LEN: usize = 32;
+/// How often a release is tried, each time for a deadline.
+const RELEASES_MAX: usize = 5;
+
+/// ARGV of every script: the token, the stale period, and the digest of a value that counts as missing. After its token, a lease
+/// has the value's time to live when the last load began, which serves as a clock.
+const READ: &str = "local lease, value = redis.call('GET', KEYS[2]), redis.call('GET', KEYS[1])
+    local holder = lease and lease:sub(1, 32)
     if value and ARGV[3] ~= '' and redis.sha1hex(value) == ARGV[3] then value = false end
     local left = redis.call('PTTL', KEYS[1])
     local fresh = value and (left < 0 or left >= tonumber(ARGV[2]))";
 
-/// Further ARGV: the lease's duration.
+/// Further ARGV: the lease's duration, and the longest wait. Returns a [`Status`]. A large value would delay other calls.
 static ACQUIRE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(format!(
         "{READ}
-        if fresh then return {{'', value}} end
-        if holder and holder ~= ARGV[1] then return {{holder, value}} end
-        redis.call('SET', KEYS[2], ARGV[1], 'PX', ARGV[4])
-        return {{ARGV[1], value}}"
+        local loads = not fresh and (not holder or holder == ARGV[1])
+        if loads then
+            holder = ARGV[1]
+            redis.call('SET', KEYS[2], holder .. left, 'PX', ARGV[4])
+        elseif value and not fresh and math.abs((tonumber(lease:sub(33)) or left) - left) > tonumber(ARGV[5]) then
+            loads = true
+            redis.call('SET', KEYS[2], holder .. left, 'KEEPTTL')
+        end
+        if loads then return {{holder, 1, value and redis.sha1hex(value), false}} end
+        return {{not fresh and holder or '', 0, value and '', value and #value <= 16384 and value}}"
     ))
 });
 
@@ -48,7 +64,9 @@ static STORE: LazyLock<Script> = LazyLock::new(|| {
 
 /// Further ARGV: the lease's new duration. With 0, it is released.
 static RENEW: LazyLock<Script> = LazyLock::new(|| {
-    Script::new("if redis.call('GET', KEYS[2]) == ARGV[1] then redis.call('PEXPIRE', KEYS[2], ARGV[4]) end")
+    Script::new(
+        "if (redis.call('GET', KEYS[2]) or ''):sub(1, 32) == ARGV[1] then redis.call('PEXPIRE', KEYS[2], ARGV[4]) end",
+    )
 });
 
 /// For each slot, the lowest number that hashes to it.
@@ -76,62 +94,81 @@ pub(super) fn lease_key(key: &[u8]) -> Bytes {
     parts.concat().into()
 }
 
-fn digest(value: Option<&Bytes>) -> String {
-    value.map(|value| sha1_smol::Sha1::from(value).digest().to_string()).unwrap_or_default()
+/// The token in the value of a lease.
+pub(super) fn token_of(lease: &[u8]) -> &[u8] {
+    &lease[..lease.len().min(TOKEN_LEN)]
+}
+
+/// What a claim has found.
+pub(super) enum Status {
+    /// The caller is to load.
+    Granted,
+    /// The key has a value, which is left out if it is large.
+    Present(Option<Bytes>),
+    /// The key is missing, and the holder of this token is loading it.
+    Held(Bytes),
 }
 
 /// A lease that this caller may hold. Dropping it releases it in the background.
 pub(super) struct Lease<'a> {
-    client: &'a Client,
-    options: LoadOptions,
+    cache: &'a Cache<'a>,
     keys: [Bytes; 2],
     pub(super) token: Bytes,
-    /// The digest of a value that the caller cannot convert.
+    /// The digests of a value that the caller cannot convert, and of the stale value that its load replaces.
     unusable: String,
-    held: bool,
+    stale: String,
+    /// Who has asked for it, for as long as it may be held.
+    holder: Option<Caller>,
     renewal: JoinSet<()>,
 }
 
 impl<'a> Lease<'a> {
-    pub(super) fn new(
-        client: &'a Client,
-        key: &Bytes,
-        options: LoadOptions,
-        unusable: Option<&Bytes>,
-    ) -> Self {
-        let (keys, token) =
-            ([key.clone(), lease_key(key)], format!("{:016x}{:016x}", random(), random()).into());
+    pub(super) fn new(cache: &'a Cache<'a>, key: &Bytes, unusable: Option<&Bytes>) -> Self {
         Self {
-            client,
-            options,
-            keys,
-            token,
-            unusable: digest(unusable),
-            held: false,
+            cache,
+            keys: [key.clone(), lease_key(key)],
+            token: format!("{:016x}{:016x}", random(), random()).into(),
+            unusable: unusable
+                .map(|value| sha1_smol::Sha1::from(value).digest().to_string())
+                .unwrap_or_default(),
+            stale: String::new(),
+            holder: None,
             renewal: JoinSet::new(),
         }
     }
 
     fn call<T: FromReply>(&self, script: &Script, args: impl Into<Args>) -> Command<T> {
-        let args = (&self.token, millis(self.options.stale_for), &self.unusable, args.into());
+        let args = (&self.token, millis(self.cache.options.stale_for), &self.unusable, args.into());
         let mut command = script.call_with(&self.keys, args).idempotent();
         // These scripts are quick, so they need not share a connection with others that may be slow.
         if let Ok(request) = &mut command.request {
             request.access = Access::WRITE;
+            request.is_ordered_by_key = true;
         }
         command
     }
 
-    /// The holder's token, which is empty if the value is fresh, and the value.
-    pub(super) async fn acquire(&mut self) -> Result<(Bytes, Option<Bytes>), Error> {
-        let duration = self.options.lease;
+    pub(super) async fn acquire(&mut self) -> Result<Status, Error> {
+        let options = &self.cache.options;
+        let duration = options.lease;
+        let claim = self.call(&ACQUIRE, (millis(duration), millis(options.max_wait)));
         // If the reply never arrives, the lease may have been granted.
-        self.held = true;
-        let (holder, value): (Bytes, _) = self.client.run(self.call(&ACQUIRE, (millis(duration),))).await?;
-        self.held = holder == self.token;
-        if self.held {
+        self.holder = Some(Caller::current());
+        let result =
+            self.cache.run::<(Bytes, bool, Option<String>, Option<Bytes>)>(&self.keys[0], claim).await;
+        let is_held = result
+            .as_ref()
+            .map_or_else(|error| error.effect() == Effect::Unknown, |reply| reply.0 == self.token);
+        self.holder.take_if(|_| !is_held);
+        let (token, loads, digest, value) = result?;
+        if !loads {
+            return Ok(if digest.is_some() { Status::Present(value) } else { Status::Held(token) });
+        }
+        self.token = token;
+        self.stale = digest.unwrap_or_default();
+        if is_held {
             // In a task of its own, because the loader may block.
-            let (client, renew) = (self.client.clone(), self.call::<()>(&RENEW, (millis(duration),)));
+            let (client, renew) = (self.cache.client.clone(), self.call::<()>(&RENEW, (millis(duration),)));
             self.renewal.spawn(async move {
                 loop {
                     sleep(duration / 3).await;
@@ -140,24 +177,38 @@ impl<'a> Lease<'a> {
                 }
             });
         }
-        Ok((holder, value))
+        Ok(Status::Granted)
     }
 
-    /// Stores the value in place of the `stale` one if possible, and releases the lease.
-    pub(super) async fn store(&mut self, value: &Bytes, lifetime: Duration, stale: Option<&Bytes>) {
-        let ttl = millis(lifetime);
-        self.held = self.client.run(self.call::<()>(&STORE, (value, ttl, digest(stale)))).await.is_err();
+    /// Stores the value if possible, and ends the lease.
+    pub(super) async fn store(&mut self, value: &Bytes, lifetime: Duration) {
+        let store = self.call::<()>(&STORE, (value, millis(lifetime), &self.stale));
+        if self.cache.run(&self.keys[0], store).await.is_ok() {
+            self.holder = None;
+        }
     }
 }
 
 impl Drop for Lease<'_> {
     fn drop(&mut self) {
-        if self.held
-            && let Ok(runtime) = Handle::try_current()
-        {
-            let (client, release) = (self.client.clone(), self.call::<()>(&RENEW, (0,)));
-            runtime.spawn(async move { client.run(release).await });
-        }
+        let (Some(caller), Ok(runtime)) = (self.holder, Handle::try_current()) else { return };
+        let options = self.cache.client.cluster.options();
+        let client = self.cache.client.with_deadline(options.deadline);
+        // The release must not pass a claim that is still on its way.
+        let scope =
+            Scope { slots: [Slot::of_key(&self.keys[0])].into(), only_reads: true, ..Scope::default() };
+        let ticket = client.state.order.reserve(caller, scope);
+        let limit = after(self.cache.options.lease.saturating_add(options.stall_timeout));
+        let release = self.call::<()>(&RENEW, (0,));
+        runtime.spawn(async move {
+            ticket.await_earlier(limit).await;
+            drop(ticket);
+            for _ in 0..RELEASES_MAX {
+                if !client.run(release.clone()).await.is_err_and(|error| error.effect() != Effect::Rejected) {
+                    break;
+                }
+            }
+        });
     }
 }
 

@@ -1,8 +1,10 @@
 //! What a call does, as far as that decides which connection may carry it.
 
 use nuthatch_proto::command_table::{
-    CommandSpec, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Traits,
+    CommandSpec, DataCommand, Flags, Group, Handler, KeyspaceCommand, NodeCommand, Traits,
 };
+
+use crate::args::Words;
 
 /// A request of this size may take long to upload.
 const LARGE_REQUEST: usize = 256 * 1024;
@@ -47,9 +49,9 @@ impl Access {
     /// For a command about which nothing is known.
     pub(crate) const UNKNOWN: Self = Self { traffic: Traffic::Mixed, order: Order::Effect };
     pub(crate) const WRITE: Self = Self { traffic: Traffic::Write, order: Order::Effect };
-    pub(super) const READ: Self = Self { traffic: Traffic::Read, order: Order::Read };
+    pub(crate) const READ: Self = Self { traffic: Traffic::Read, order: Order::Read };
 
-    pub(crate) fn of(spec: &CommandSpec) -> Self {
+    pub(crate) fn of(spec: &CommandSpec, words: Words<'_>) -> Self {
         use NodeCommand::{Ping, Publish, SPublish};
         let is_data = matches!(spec.handler, Handler::Data(_));
         if spec.flags.contains(Flags::READONLY) {
@@ -59,8 +61,7 @@ impl Access {
             return if is_data { Self::READ } else { Self { traffic: Traffic::Mixed, order: Order::Read } };
         }
         let has_source_and_destination = spec.keys.len() > 1;
-        let is_small_write =
-            is_data && !has_source_and_destination && !spec.traits.contains(Traits::LARGE_REPLY);
+        let is_small_write = is_data && !has_source_and_destination && !returns_values(spec, words);
         if is_small_write || matches!(spec.handler, Handler::Node(Publish | SPublish | Ping)) {
             return Self::WRITE;
         }
@@ -84,6 +85,20 @@ impl Access {
     pub(crate) fn only_reads(self) -> bool {
         self.order != Order::Effect
     }
+
+    pub(crate) fn is_query(self) -> bool {
+        self.order == Order::Query
+    }
+}
+
+/// Whether the reply to a write can hold stored values, which have any size.
+fn returns_values(spec: &CommandSpec, words: Words<'_>) -> bool {
+    use DataCommand::{GetDel, GetEx, GetSet, HGetDel, HGetEx, Set};
+    if spec.handler == Handler::Data(Set) {
+        return words.skip(3).any(|option| option.eq_ignore_ascii_case(b"GET"));
+    }
+    spec.traits.contains(Traits::LARGE_REPLY)
+        || matches!(spec.handler, Handler::Data(GetDel | GetEx | GetSet | HGetDel | HGetEx))
 }
 
 #[cfg(test)]
@@ -104,7 +119,7 @@ mod tests {
             (
                 Traffic::Mixed,
                 Order::Effect,
-                &["EVAL s 1 k", "SUNIONSTORE a b", "LPOP k 9", "FT.CREATE i", "NEW k"],
+                &["EVAL s 1 k", "SUNIONSTORE a b", "LPOP k 9", "SET k v GET", "FT.CREATE i", "NEW k"],
             ),
             (Traffic::Bulk, Order::Query, &["FT.SEARCH i *", "FT.AGGREGATE i *", "KEYS *"]),
         ] {

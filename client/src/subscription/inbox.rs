@@ -12,8 +12,8 @@ use futures_util::task::AtomicWaker;
 use tokio::task::coop::poll_proceed;
 
 use super::Event;
-use crate::connection::lock;
 use crate::error::Error;
+use crate::lock;
 
 /// What a buffered event costs besides its bytes.
 const EVENT_OVERHEAD: usize = 128;

@@ -61,7 +61,7 @@ impl Listener {
         let reason = match node.connect(Profile::Default).await {
             Ok(mut wire) => {
                 let Err(reason) = self.listen(&mut wire).await;
-                wire.close(&reason);
+                wire.report_end(&reason);
                 reason
             }
             Err(reason) => reason,

@@ -9,8 +9,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
 use crate::backoff::after;
-use crate::connection::{Connection, Environment, Payload, lock};
+use crate::connection::{Connection, Environment, Payload};
 use crate::credentials::Credentials;
+use crate::lock;
 
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_secs(60);

@@ -19,9 +19,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Cluster;
 use super::logins::renew_logins;
 use crate::backoff::{Backoff, after, random};
-use crate::connection::{Environment, Payload, lock};
+use crate::connection::{Environment, Payload};
 use crate::error::{Effect, Error, ErrorKind};
+use crate::lock;
 use crate::node::{Node, Profile};
+use crate::request::PING;
 use crate::router::{SlotMap, field};
 
 /// How many nodes are asked for the slots at once.
@@ -30,11 +32,12 @@ const ASKED_AT_ONCE: usize = 3;
 const REFRESH_PAUSE: Duration = Duration::from_millis(50);
 /// How old the map may be where no error would show that it is wrong: for pub/sub, and with Sentinel.
 const RECENT: Duration = Duration::from_secs(1);
+/// A connection that has no call for this long, or at most twice as long, is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tells the mode and the role, and needs no permission.
 const HELLO: &[u8] = b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n";
 const SLOTS: &[u8] = b"*2\r\n$7\r\nCLUSTER\r\n$5\r\nSLOTS\r\n";
-const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trust {
@@ -333,7 +336,7 @@ fn unreachable_cluster(reason: ErrorKind) -> ErrorKind {
     ErrorKind::NoCluster(reason.to_string())
 }
 
-/// The task that refreshes the view and the logins until the last client is gone.
+/// The task that refreshes the view and the logins, and closes idle connections, until the last client is gone.
 struct Refresher(Weak<Cluster>);
 
 impl Refresher {
@@ -341,6 +344,16 @@ impl Refresher {
         tokio::select! {
             () = self.refresh_view(&environment) => {}
             never = renew_logins(&self.0, &environment) => match never {},
+            () = self.close_idle() => {}
+        }
+    }
+
+    async fn close_idle(&self) {
+        sleep(IDLE_TIMEOUT).await;
+        while let Some(cluster) = self.0.upgrade() {
+            cluster.close_unused().await;
+            drop(cluster);
+            sleep(IDLE_TIMEOUT).await;
         }
     }
 

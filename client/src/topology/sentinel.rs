@@ -9,8 +9,9 @@ use nuthatch_proto::resp::{Frame, encode_request};
 
 use super::Cluster;
 use super::refresh::{Answer, Trust, is_replica};
-use crate::connection::{Environment, lock};
+use crate::connection::Environment;
 use crate::error::ErrorKind;
+use crate::lock;
 use crate::node::{Node, Profile};
 use crate::router::{SlotMap, field};
 

@@ -208,19 +208,19 @@ async fn connections_follow_the_load(deployment: Deployment) -> Outcome {
     let client = deployment.client().await;
     small_calls(&client, 1).await;
     client.dbsize().await?;
-    assert_eq!(client.statistics().connections_opened, 1);
+    assert_eq!(client.statistics().connections_opened, 2, "one more tracks the loaded keys");
 
     // A server that refuses more connections still serves the first.
     let mut admin = deployment.nodes[0].connect();
     assert_eq!(admin.say("CONFIG SET requirepass secret"), "+OK");
     small_calls(&client, 200).await;
-    assert_eq!(client.statistics().connections_opened, 1);
+    assert_eq!(client.statistics().connections_opened, 2);
     assert_eq!(admin.say("AUTH secret"), "+OK");
     admin.run_words(&["CONFIG", "SET", "requirepass", ""]);
 
     eventually("the load spreads", async || {
         small_calls(&client, 1000).await;
-        client.statistics().connections_opened >= 4
+        client.statistics().connections_opened >= 5
     })
     .await;
     let scripts = (0..200).map(|_| {
@@ -289,7 +289,7 @@ async fn idle_connections_are_closed(deployment: Deployment) -> Outcome {
         client.incr("n").await?;
         sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!(open(), 1);
+    assert_eq!(open(), 2, "one more tracks the loaded keys");
     Ok(())
 }
 

@@ -36,7 +36,8 @@ fn push_script() -> Script {
 }
 
 async fn a_full_queue_keeps_the_order(deployment: Deployment) -> Outcome {
-    Ok(push_all(&deployment.client().await, KEY, 20_000).await?)
+    push_all(&deployment.client().await, KEY, 5000).await?;
+    Ok(push_all(&deployment.builder().queue(16).connect().await?, KEYS[1], 5000).await?)
 }
 
 async fn retries_keep_the_order(mut deployment: Deployment) -> Outcome {

@@ -129,8 +129,10 @@ async fn a_deadline_outlasts_the_stall_timeout(deployment: Deployment) -> Outcom
     deployment.nodes[0].ok("CLIENT PAUSE 3600000 WRITE");
     let resume = async {
         eventually("the write waits", async || deployment.nodes[0].info("blocked_clients") == "1").await;
-        // It queues behind the write, until the stall timeout gives it a new connection.
-        let read = client.get("n").await;
+        // The stall timeout has passed, and the write still waits.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let other = client.clone();
+        let read = tokio::spawn(async move { other.get("n").await }).await.expect("it does not panic");
         deployment.nodes[0].ok("CLIENT UNPAUSE");
         read
     };

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use nuthatch_client::search::{Aggregation, Field, Index, Metric, Order, Query, Reducer, Vector, escape};
+use nuthatch_client::search::{
+    Aggregation, Field, Index, Metric, Order, Query, Reducer, Vector, escape, words,
+};
 use nuthatch_client::{Json, cmd};
 
 use super::{Deployment, KEYS, Outcome};
@@ -59,6 +61,26 @@ async fn queries_find_books(deployment: Deployment) -> Outcome {
         (15, vec![&b"book:27"[..], b"book:25"])
     );
     assert!(page.hits[0].score.is_some() && page.hits[0].distance.is_none());
+
+    client.hset("book:wells", &[("title", "The Time Machine")]).await?;
+    for (text, total) in [
+        ("time machine", 1),
+        ("machine, (the) TIME!", 1),
+        ("-time", 1),
+        ("time | volume", 0),
+        ("time travel", 0),
+        (" *) ", 0),
+        ("", 0),
+    ] {
+        for query in [words(text), format!("@title:{}", words(text))] {
+            assert_eq!(client.ft_search("books", &Query::new(&query)).await?.total, total, "{query}");
+        }
+    }
+    assert_eq!(
+        client.ft_search("books", &Query::new(escape("time machine"))).await?.total,
+        0,
+        "it is one word"
+    );
 
     let genres = Aggregation::new("@year:[$first +inf]")
         .param("first", 1910)
