@@ -54,8 +54,12 @@ impl<T> Batch for Command<T> {
     type Output = T;
 
     fn requests(&self, requests: &mut Requests) {
-        // A script that is sent again after NOSCRIPT would run out of order.
-        requests.0.push(self.request.clone().map(Request::inline_script));
+        let mut request = self.request.clone();
+        if let Ok(request) = &mut request {
+            // A script that is sent again after NOSCRIPT would run out of order.
+            request.inline_script();
+        }
+        requests.0.push(request);
     }
 
     fn parse(self, replies: &mut Replies) -> Result<T, Error> {

@@ -1,4 +1,4 @@
-//! A connection as its callers see it: a bounded queue that one task ([`session`]) writes to the socket.
+//! A connection as its callers see it: a queue that one task ([`session`]) writes to the socket.
 //!
 //! The task also enforces the deadlines, with one timer for all requests. It alone knows whether a request was written,
 //! so it alone decides between "not sent" and "unknown". A closed connection stays closed; its node opens another.
@@ -9,13 +9,14 @@ pub(crate) mod wire;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::Waker;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use nuthatch_proto::resp::Frame;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use self::session::Session;
 use self::wire::Wire;
@@ -188,6 +189,8 @@ impl Observer for Arc<Environment> {
 #[derive(Debug)]
 struct Envelope {
     payload: Payload,
+    /// The payload's bytes, if the queue was full. They stay with the caller, and are freed when it gives up.
+    lent: Option<Weak<Bytes>>,
     deadline: Instant,
     answer: oneshot::Sender<Exchange>,
 }
@@ -206,8 +209,6 @@ struct Queue {
     bytes: usize,
     /// The earliest deadline that the session has not seen yet.
     earliest: Option<Instant>,
-    /// A caller waits for space.
-    contended: bool,
     /// The node has left the slot map, and the session has not seen that yet.
     retired: bool,
     closed: Option<ErrorKind>,
@@ -250,7 +251,6 @@ struct Shared {
     health: Arc<Health>,
     /// The credentials that it has or is about to get.
     login: Mutex<Option<Credentials>>,
-    space: Notify,
 }
 
 impl Shared {
@@ -270,8 +270,6 @@ impl Shared {
 pub(crate) struct Connection {
     pub(crate) id: u64,
     shared: Arc<Shared>,
-    /// Lines up the callers that found the queue full.
-    line: tokio::sync::Mutex<()>,
     /// How many writes it has carried.
     pub(crate) writes: AtomicU64,
 }
@@ -292,11 +290,10 @@ impl Connection {
                 status: AtomicU8::new(Status::Connecting as u8),
             }),
             login: Mutex::default(),
-            space: Notify::new(),
         });
         let session = Session::new(Arc::clone(&shared), observer).run(connect);
         let id = IDS.fetch_add(1, Ordering::Relaxed);
-        (Self { id, shared, line: tokio::sync::Mutex::default(), writes: AtomicU64::new(0) }, session)
+        (Self { id, shared, writes: AtomicU64::new(0) }, session)
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -321,57 +318,35 @@ impl Connection {
         lock(&self.shared.queue).bytes
     }
 
-    /// Sends a payload and waits for its replies. If the future is dropped while the payload is queued, it is not sent.
-    pub(crate) async fn call(&self, payload: Payload, deadline: Instant) -> Exchange {
-        self.call_then(payload, deadline, || ()).await
-    }
-
-    /// Like [`Self::call`], and says when the payload has its place in the queue.
-    pub(crate) async fn call_then(
+    /// Queues a payload at once, and returns the future of its replies. If that is dropped while the payload is queued, it is not sent.
+    pub(crate) fn call(
         &self,
-        payload: Payload,
+        mut payload: Payload,
         deadline: Instant,
-        queued: impl FnOnce(),
-    ) -> Exchange {
+    ) -> impl Future<Output = Exchange> + use<> {
         let (answer, answered) = oneshot::channel();
-        if let Some(envelope) = self.offer(Envelope { payload, deadline, answer })
-            && Box::pin(timeout_at(deadline, self.wait_for_space(envelope))).await.is_err()
-        {
-            return Exchange::failed(ErrorKind::Deadline, true);
-        }
-        queued();
-        answered.await.unwrap_or_else(|_| Exchange::failed(shutting_down(), false))
-    }
-
-    /// Queues the envelope, or returns it if the queue is full. The byte limit can be exceeded by one request.
-    fn offer(&self, envelope: Envelope) -> Option<Envelope> {
         let options = &self.shared.environment.options;
-        let mut queue = lock(&self.shared.queue);
+        let queue = lock(&self.shared.queue);
+        // The byte limit can be exceeded by one request.
+        let is_full = queue.envelopes.len() >= options.queue || queue.bytes >= options.queue_bytes;
+        let kept = is_full.then(|| Arc::new(std::mem::take(&mut payload.bytes)));
+        let envelope = Envelope { payload, lent: kept.as_ref().map(Arc::downgrade), deadline, answer };
         if let Some(reason) = &queue.closed {
             envelope.refuse(reason.clone());
-        } else if queue.envelopes.len() >= options.queue || queue.bytes >= options.queue_bytes {
-            queue.contended = true;
-            return Some(envelope);
         } else {
             if self.health().status() == Status::Idle {
                 self.shared.health.set_status(Status::Busy);
             }
             Shared::update(queue, |queue| {
                 queue.bytes += envelope.payload.bytes.len();
-                queue.earliest =
-                    Some(queue.earliest.map_or(envelope.deadline, |at| at.min(envelope.deadline)));
+                queue.earliest = Some(queue.earliest.map_or(deadline, |at| at.min(deadline)));
                 queue.envelopes.push_back(envelope);
             });
         }
-        None
-    }
-
-    async fn wait_for_space(&self, mut envelope: Envelope) {
-        let _first = self.line.lock().await;
-        while let Some(returned) = self.offer(envelope) {
-            envelope = returned;
-            self.shared.space.notified().await;
-        }
+        answered.map(move |exchange| {
+            drop(kept);
+            exchange.unwrap_or_else(|_| Exchange::failed(shutting_down(), false))
+        })
     }
 
     /// Closes the connection soon if requests are waiting and the server stays silent.

@@ -3,6 +3,7 @@
 //! Every call takes a [`Ticket`] in its task's [`line`], and waits for its [`Turn`] before each attempt. A write that was
 //! given up keeps its place through a [`Hold`], until no server can run it any more.
 
+mod index;
 mod job;
 mod line;
 
@@ -142,7 +143,10 @@ impl Ticket {
 
     /// Waits until an attempt may start, or returns `None` at the deadline.
     pub(crate) async fn turn(&self, deadline: Instant) -> Option<Turn> {
-        self.wait(deadline, Line::take_turn).await
+        match self.entry.with_line(Line::take_turn) {
+            Some(turn) => Some(turn),
+            None => Box::pin(self.wait(deadline, Line::take_turn)).await,
+        }
     }
 
     /// Like [`Self::turn`], for an attempt that cannot follow others onto their connection.
@@ -183,12 +187,19 @@ impl Ticket {
             }
             value.map_or(Poll::Pending, |value| Poll::Ready(Some(value)))
         });
-        Box::pin(timeout_at(deadline, waiting)).await.ok().flatten()
+        timeout_at(deadline, waiting).await.ok().flatten()
     }
 
     /// Lets later calls follow the attempt, which is in that connection's queue.
     pub(crate) fn queued(&self, link: Link) {
-        self.set_state(State::Sent(Some(link)));
+        self.entry.with_line(|line, number| {
+            line.update(number, |call| {
+                // The reply may have come already.
+                if let State::Sent(unknown) = &mut call.state {
+                    *unknown = Some(link);
+                }
+            });
+        });
     }
 
     /// Returns the turn, to take one in which the call follows no other.
@@ -217,7 +228,7 @@ impl Ticket {
 
     /// Notes that the call may have written these slots, although it is not over.
     pub(crate) fn wrote(&self, slots: &[Slot]) {
-        self.entry.with_line(|line, number| line.note_written(number, slots));
+        self.entry.with_line(|line, number| line.note_written(number, slots.iter().copied().map(Lane::Slot)));
     }
 
     /// Whether a later write may have run, so that a command on these slots must not be retried.
@@ -225,14 +236,14 @@ impl Ticket {
         self.entry.with_line(|line, number| line.is_overtaken(number, slots, writes))
     }
 
-    /// Ends the call. Dropping the ticket during an attempt assumes that it may have run.
-    pub(crate) fn end(mut self, may_have_run: bool) {
+    /// Says what became of the last attempt. Without that, it may have run.
+    pub(crate) fn finish(&mut self, may_have_run: bool) {
         self.may_have_run = may_have_run;
     }
 
-    pub(crate) fn hold(&self, changes_data: bool) -> Hold {
+    pub(crate) fn hold(&self, changes_data: bool, is_last_step: bool) -> Hold {
         self.entry.with_line(|line, number| line.update(number, |call| call.holds += 1));
-        Hold { entry: self.entry.clone(), changes_data }
+        Hold { entry: self.entry.clone(), changes_data, is_last_step, has_succeeded: false }
     }
 
     /// Gives the calls that `calls` makes this ticket's place. Later calls go on waiting for the ticket.
@@ -257,6 +268,15 @@ impl Drop for Ticket {
 pub(crate) struct Hold {
     entry: Entry,
     pub(crate) changes_data: bool,
+    /// Whether a reply without an error is all that the call needs.
+    is_last_step: bool,
+    has_succeeded: bool,
+}
+
+impl Hold {
+    pub(crate) fn answered(mut self, has_errors: bool) {
+        self.has_succeeded = self.is_last_step && !has_errors;
+    }
 }
 
 impl std::fmt::Debug for Hold {
@@ -267,6 +287,6 @@ impl std::fmt::Debug for Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.entry.with_line(|line, number| line.update(number, |call| call.holds -= 1));
+        self.entry.with_line(|line, number| line.release(number, self.has_succeeded));
     }
 }

@@ -4,7 +4,7 @@
 //! batches, so a call joins the first that suits it. Another is opened when all carry other [`Traffic`], have a full
 //! batch, or are blocked by a call that takes long.
 //!
-//! A call can follow its task's earlier ones onto their connection, as long as that delays no other task.
+//! A call can follow its task's earlier ones onto their connection.
 
 mod access;
 
@@ -35,6 +35,8 @@ struct Member {
     abandoned: usize,
     /// The caller of all of them, if there is only one.
     sole_caller: Option<Caller>,
+    /// The kind of the call that ended its idleness.
+    first_traffic: Traffic,
     /// Whether it has had a call since the pool last shrank.
     is_used: bool,
 }
@@ -67,10 +69,11 @@ impl Member {
         !self.is_blocked() && (self.abandoned == 0 || self.is_connecting())
     }
 
-    /// Whether a call may follow its caller's earlier ones here: it is no slower than the calls of others, and none of those is slower than its kind.
+    /// Whether a call may follow its caller's earlier ones here. A quick call must not wait behind slower ones of others.
     fn suits(&self, caller: Caller, access: Access) -> bool {
-        let fits = |traffic| traffic == access.traffic || traffic >= access.traffic.max(Traffic::Mixed);
-        self.sole_caller == Some(caller) || self.traffic().is_none_or(fits)
+        self.sole_caller == Some(caller)
+            || self.traffic() <= Some(access.traffic)
+            || self.first_traffic >= Traffic::Mixed
     }
 
     /// Whether all its calls are abandoned ones that have been answered.
@@ -179,6 +182,7 @@ impl Members {
             calls: Default::default(),
             abandoned: 0,
             sole_caller: None,
+            first_traffic: Traffic::Write,
             is_used: true,
         });
         Some(self.all.len() - 1)
@@ -227,8 +231,11 @@ impl Pool {
             None => members.choose(access, open),
         };
         let member = &mut members.all[index];
-        let is_sole = member.load() == 0 || member.sole_caller == Some(caller);
-        member.sole_caller = is_sole.then_some(caller);
+        if member.load() == 0 {
+            member.sole_caller = Some(caller);
+            member.first_traffic = access.traffic;
+        }
+        member.sole_caller.take_if(|sole| *sole != caller);
         member.calls[access.traffic as usize] += 1;
         member.is_used = true;
         Some(Assignment {

@@ -164,14 +164,13 @@ impl Request {
     }
 
     /// Turns `EVALSHA` into `EVAL`, if the source is known.
-    pub(crate) fn inline_script(mut self) -> Self {
+    pub(crate) fn inline_script(&mut self) {
         if let Some(source) = self.script.take() {
             let name = if self.writes { "EVAL" } else { "EVAL_RO" };
             if let Ok(bytes) = Args::new(name).arg(source).args(self.words().skip(2)).finish() {
                 self.bytes = bytes;
             }
         }
-        self
     }
 
     /// Whether a replica may answer. A scan's cursor is valid only on the node that returned it.

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use nuthatch_proto::slot::Slot;
 use tokio::sync::{Notify, watch};
@@ -75,8 +76,14 @@ impl Drop for Cluster {
     }
 }
 
-/// Asks for a refresh when dropped, unless it was emptied first.
+/// Asks for a refresh when dropped, unless that was cancelled.
 struct RefreshOnDrop<'a>(Option<&'a Cluster>);
+
+impl RefreshOnDrop<'_> {
+    fn cancel_if(&mut self, has_succeeded: bool) {
+        self.0.take_if(|_| has_succeeded);
+    }
+}
 
 impl Drop for RefreshOnDrop<'_> {
     fn drop(&mut self) {
@@ -231,28 +238,15 @@ impl Cluster {
 
     /// Calls a node, and refreshes the map if the call fails, times out or is cancelled. A host that has vanished causes
     /// no connection error, so a missing reply may be the only sign of a failover.
-    pub(crate) async fn call(
+    pub(crate) fn call(
         &self,
         connection: &Connection,
         payload: Payload,
         deadline: Instant,
-    ) -> Exchange {
-        self.call_then(connection, payload, deadline, || ()).await
-    }
-
-    /// See [`Connection::call_then`].
-    pub(crate) async fn call_then(
-        &self,
-        connection: &Connection,
-        payload: Payload,
-        deadline: Instant,
-        queued: impl FnOnce(),
-    ) -> Exchange {
+    ) -> impl Future<Output = Exchange> + use<'_> {
         self.ensure_refresher();
         let mut refresh = RefreshOnDrop(Some(self));
-        let exchange = connection.call_then(payload, deadline, queued).await;
-        refresh.0.take_if(|_| exchange.last.is_ok());
-        exchange
+        connection.call(payload, deadline).inspect(move |exchange| refresh.cancel_if(exchange.last.is_ok()))
     }
 
     /// Has the map asked for soon.

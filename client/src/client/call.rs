@@ -76,7 +76,7 @@ impl Client {
     }
 
     /// One attempt at that node.
-    pub(crate) async fn execute_at(&self, request: Request, node: Arc<Node>) -> Result<Frame, Error> {
+    pub(crate) async fn execute_at(&self, mut request: Request, node: Arc<Node>) -> Result<Frame, Error> {
         if request.class == Class::Durability {
             return self.execute(request).await;
         }
@@ -89,8 +89,8 @@ impl Client {
         };
         let target = Some(Target { is_pinned: true, ..Target::primary(node) });
         let (client, inner_span) = (self.clone(), span.clone());
-        let call = |ticket| async move {
-            client.drive(request, ticket, target, &inner_span, client.deadline()).await
+        let call = |mut ticket| async move {
+            client.drive(&mut request, &mut ticket, target, &inner_span, client.deadline()).await
         };
         let result = span.instrument(self.state.order.run(scope, call)).await;
         self.record(&span, &result);
@@ -106,9 +106,9 @@ impl Client {
     }
 
     /// Gives the request its place in the task's order.
-    pub(super) fn submit(&self, request: Request, span: trace::Span) -> Job<Result<Frame, Error>> {
+    pub(super) fn submit(&self, mut request: Request, span: trace::Span) -> Job<Result<Frame, Error>> {
         let client = self.clone();
-        self.state.order.run(self.scope(&request), |ticket| async move {
+        self.state.order.run(self.scope(&request), |mut ticket| async move {
             let deadline = client.deadline();
             if !client.cluster.is_discovered() || (request.publishes && !client.cluster.keep_recent()) {
                 Box::pin(client.cluster.await_recent(deadline)).await?;
@@ -122,15 +122,15 @@ impl Client {
             {
                 return result.map(|read| read.reply.clone());
             }
-            client.drive(request, ticket, None, &span, deadline).await
+            client.drive(&mut request, &mut ticket, None, &span, deadline).await
         })
     }
 
     /// Makes attempts until one has the result. The first goes to `planned`, if there is one.
     async fn drive(
         &self,
-        mut request: Request,
-        ticket: Ticket,
+        request: &mut Request,
+        ticket: &mut Ticket,
         mut planned: Option<Target>,
         span: &trace::Span,
         mut deadline: Instant,
@@ -144,7 +144,7 @@ impl Client {
             };
             let target = match (&planned, &previous) {
                 (Some(target), _) => target.clone(),
-                (None, None) => self.first_target(&request),
+                (None, None) => self.first_target(request),
                 (None, Some(_)) => Target::primary(self.cluster.target(request.slot)),
             };
             // The calls of a key that has left a migrating slot do not compete with those of its other keys.
@@ -165,38 +165,39 @@ impl Client {
             }
             // No call can follow a script that the server may lack.
             if turn.has_company {
-                request = request.inline_script();
+                request.inline_script();
             }
             let (access, writes, may_lead) = (request.access, request.writes, request.script.is_none());
             let attempt = Attempt {
-                ticket: &ticket,
+                ticket,
                 turn: &turn,
                 target: &target,
-                first: &request,
+                first: request,
                 access,
                 writes,
                 may_lead,
+                is_last_step: true,
                 deadline,
             };
             let blocked_since = matches!(request.class, Class::Blocking(_)).then(Instant::now);
-            let Some(exchange) = self.exchange(attempt, target.payload(&request)).await else {
+            let Some(exchange) = self.exchange(attempt, target.payload(request)) else {
                 ticket.wait_alone();
                 continue;
             };
-            let outcome = outcome_of(&request, &target, exchange);
+            let outcome = outcome_of(request, &target, exchange.await);
             if let Some(since) = blocked_since.filter(|_| outcome.is_ok()) {
                 deadline += since.elapsed();
             }
-            if lacks_script(&request, &outcome) {
-                request = request.inline_script();
+            if lacks_script(request, &outcome) {
+                request.inline_script();
                 ticket.wait_alone();
                 continue;
             }
             span.node(&target.node);
             let was_answered = outcome.is_ok();
-            let (next, pause, result) = match self.next(&request, &mut course, &target, outcome, deadline) {
+            let (next, pause, result) = match self.next(request, &mut course, &target, outcome, deadline) {
                 Next::Finish(result) => {
-                    let may_repeat = turn.must_follow && was_answered && !has_had_effect(&request, &result);
+                    let may_repeat = turn.must_follow && was_answered && !has_had_effect(request, &result);
                     if !may_repeat || !Box::pin(ticket.has_missed_write(deadline)).await {
                         break result;
                     }
@@ -212,7 +213,7 @@ impl Client {
             previous = Some(Box::new(result));
             Box::pin(self.cluster.pause(pause)).await;
         };
-        ticket.end(may_have_run(&result));
+        ticket.finish(may_have_run(&result));
         result
     }
 

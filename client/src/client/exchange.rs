@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either};
 use nuthatch_proto::resp::Frame;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -33,8 +35,10 @@ pub(super) struct Attempt<'a> {
     pub(super) first: &'a Request,
     pub(super) access: Access,
     pub(super) writes: bool,
-    /// False if the attempt may be refused for a reason that spares the calls behind it.
+    /// Whether later calls may follow it.
     pub(super) may_lead: bool,
+    /// Whether the call is over if no reply is an error.
+    pub(super) is_last_step: bool,
     pub(super) deadline: Instant,
 }
 
@@ -45,43 +49,48 @@ impl Attempt<'_> {
         }
     }
 
-    fn hold(&self, payload: Payload) -> Payload {
-        let hold = (!self.access.only_reads()).then(|| self.ticket.hold(self.writes));
+    fn hold(&self, payload: Payload, is_last_step: bool) -> Payload {
+        let hold = (!self.access.only_reads()).then(|| self.ticket.hold(self.writes, is_last_step));
         Payload { hold, ..payload }
     }
 }
 
 impl Client {
     /// Returns `None`, and sends nothing, if the turn is on a connection that does not suit the payload.
-    pub(super) async fn exchange(&self, attempt: Attempt<'_>, payload: Payload) -> Option<Exchange> {
+    pub(super) fn exchange<'a>(
+        &'a self,
+        attempt: Attempt<'a>,
+        payload: Payload,
+    ) -> Option<impl Future<Output = Exchange> + use<'a>> {
         let is_blocking = matches!(attempt.first.class, Class::Blocking(_));
         let goes_alone = is_blocking || attempt.target.replica || attempt.access.is_query();
         if goes_alone && attempt.turn.must_follow {
             return None;
-        }
-        if let Class::Blocking(timeout) = attempt.first.class {
-            return Some(Box::pin(self.block(attempt, payload, timeout)).await);
         }
         if attempt.access.is_query() {
             attempt.ticket.step_aside();
         }
         let attempt = Attempt { may_lead: attempt.may_lead && !goes_alone, ..attempt };
         let (profile, replicas) = self.durability();
-        if attempt.target.replica {
-            Box::pin(self.exchange_with_replica(attempt, payload)).await
+        let exchange: BoxFuture<'a, Exchange> = if let Class::Blocking(timeout) = attempt.first.class {
+            Box::pin(self.block(attempt, payload, timeout))
+        } else if attempt.target.replica {
+            Box::pin(self.exchange_with_replica(attempt, payload)?)
         } else if attempt.writes && replicas > 0 {
-            Box::pin(self.exchange_confirmed(attempt, payload)).await
+            let shared = if attempt.turn.must_follow { Some(shared_lease(&attempt)?) } else { None };
+            Box::pin(self.exchange_confirmed(attempt, payload, shared))
         } else {
-            self.exchange_pooled(attempt, profile, payload).await
-        }
+            return self.exchange_pooled(attempt, profile, payload).map(Either::Left);
+        };
+        Some(Either::Right(exchange))
     }
 
-    async fn exchange_pooled(
-        &self,
-        attempt: Attempt<'_>,
+    fn exchange_pooled<'a>(
+        &'a self,
+        attempt: Attempt<'a>,
         profile: Profile,
         payload: Payload,
-    ) -> Option<Exchange> {
+    ) -> Option<impl Future<Output = Exchange> + use<'a>> {
         let Attempt { target, writes, deadline, .. } = attempt;
         let caller = attempt.ticket.caller();
         let access = attempt.access.with_size(payload.bytes.len());
@@ -89,60 +98,76 @@ impl Client {
         let connection = &assignment.connection;
         let is_additional = !connection.is_established() && target.node.is_connected(profile);
         let is_movable = access.only_reads() && !payload.outlasts_stall;
-        let payload = Payload { caller: Some(caller), is_movable, ..attempt.hold(payload) };
-        let queued = || attempt.queued(Link { connection: connection.id, lease: None });
-        let exchange = match self.freshness {
-            None => self.cluster.call_then(connection, payload, deadline, queued).await,
-            Some(_) => Box::pin(self.call_fresh(target, connection, payload, writes, deadline, queued)).await,
-        };
-        if writes && !exchange.is_unsent() {
-            self.cluster.writers.note(&target.node, connection);
-        }
-        // The server may refuse another connection, and still serve those that it has.
-        let may_move = is_additional && !connection.is_open() && !connection.is_established();
-        assignment.finish(&exchange);
-        Some(if may_move { Exchange::failed(held_up(), true) } else { exchange })
+        // Later reads need the position that `call_fresh` notes.
+        let payload = attempt.hold(payload, attempt.is_last_step && self.freshness.is_none());
+        let answer = self.call_fresh(
+            target,
+            connection,
+            Payload { caller: Some(caller), is_movable, ..payload },
+            writes,
+            deadline,
+        );
+        attempt.queued(Link { connection: connection.id, lease: None });
+        Some(answer.map(move |exchange| {
+            let connection = &assignment.connection;
+            if writes && !exchange.is_unsent() {
+                self.cluster.writers.note(&target.node, connection);
+            }
+            // The server may refuse another connection, and still serve those that it has.
+            let may_move = is_additional && !connection.is_open() && !connection.is_established();
+            assignment.finish(&exchange);
+            if may_move { Exchange::failed(held_up(), true) } else { exchange }
+        }))
     }
 
     /// The first answer wins, so a read that only takes long still succeeds.
-    async fn exchange_with_replica(&self, attempt: Attempt<'_>, payload: Payload) -> Option<Exchange> {
+    fn exchange_with_replica<'a>(
+        &'a self,
+        attempt: Attempt<'a>,
+        payload: Payload,
+    ) -> Option<impl Future<Output = Exchange> + use<'a>> {
         let copy = Payload::new(payload.bytes.clone(), payload.replies);
-        let at_primary = async {
+        let at_replica = self.exchange_pooled(attempt, Profile::Replica, payload)?;
+        let at_primary = async move {
             sleep(REPLICA_TIMEOUT.min(attempt.deadline.saturating_duration_since(Instant::now()) / 2)).await;
             attempt.target.node.quarantine();
             let target = &Target::primary(self.cluster.target(attempt.first.slot));
             let exchange =
-                self.exchange_pooled(Attempt { target, ..attempt }, self.durability().0, copy).await;
-            exchange.filter(|exchange| exchange.last.is_ok())
+                self.exchange_pooled(Attempt { target, ..attempt }, self.durability().0, copy)?.await;
+            exchange.last.is_ok().then_some(exchange)
         };
-        tokio::select! {
-            biased;
-            exchange = self.exchange_pooled(attempt, Profile::Replica, payload) => exchange,
-            Some(exchange) = at_primary => Some(exchange),
-        }
+        Some(async {
+            tokio::select! {
+                biased;
+                exchange = at_replica => exchange,
+                Some(exchange) = at_primary => exchange,
+            }
+        })
     }
 
     /// `WAIT` blocks a connection, so only the writes of one task share it.
-    async fn exchange_confirmed(&self, attempt: Attempt<'_>, payload: Payload) -> Option<Exchange> {
-        let Attempt { target, turn, deadline, .. } = attempt;
-        let lease = if turn.must_follow {
-            let lease = turn.link.as_ref()?.lease.as_ref()?.upgrade()?.downcast::<Lease>().ok()?;
-            lease.share(&target.node)?
-        } else {
-            let purpose = Purpose { profile: Profile::Default, blocking: true };
-            let Some(lease) = target.node.lease(purpose, deadline).await else {
-                return Some(Exchange::failed(ErrorKind::Deadline, true));
-            };
-            Arc::new(lease)
-        };
-        let link = Link { connection: lease.id, lease: Some(Arc::<Lease>::downgrade(&lease)) };
-        let queued = || attempt.queued(link);
-        let mut exchange =
-            self.call_fresh(target, &lease, attempt.hold(payload), true, deadline, queued).await;
+    async fn exchange_confirmed(
+        &self,
+        attempt: Attempt<'_>,
+        payload: Payload,
+        mut lease: Option<Arc<Lease>>,
+    ) -> Exchange {
+        let Attempt { target, deadline, .. } = attempt;
+        if lease.is_none() {
+            lease = target
+                .node
+                .lease(Purpose { profile: Profile::Default, blocking: true }, deadline)
+                .await
+                .map(Arc::new);
+        }
+        let Some(lease) = lease else { return Exchange::failed(ErrorKind::Deadline, true) };
+        let answer = self.call_fresh(target, &lease, attempt.hold(payload, false), true, deadline);
+        attempt.queued(Link { connection: lease.id, lease: Some(Arc::<Lease>::downgrade(&lease)) });
+        let mut exchange = answer.await;
         if self.confirm(&lease, &mut exchange, deadline).await {
             lease.mark_reusable();
         }
-        Some(exchange)
+        exchange
     }
 
     /// Sends a blocking command on a connection of its own. Later calls pass it once the server has answered a `PING` in the same write.
@@ -158,7 +183,7 @@ impl Client {
             replies: payload.replies + 1,
             blocks: true,
             started: Some(started),
-            ..attempt.hold(payload)
+            ..attempt.hold(payload, false)
         };
         let step_aside = async {
             let _ = has_started.await;
@@ -168,7 +193,7 @@ impl Client {
         let until = after(timeout.saturating_add(self.settings.deadline));
         let mut exchange = tokio::select! {
             biased;
-            exchange = self.call_fresh(target, &lease, payload, writes, until, || ()) => exchange,
+            exchange = self.call_fresh(target, &lease, payload, writes, until) => exchange,
             () = self.unreachable(&target.node) => Exchange::failed(stalled(), false),
             never = step_aside => never,
         };
@@ -197,4 +222,10 @@ impl Client {
             }
         }
     }
+}
+
+/// The lease of the call that the attempt must follow.
+fn shared_lease(attempt: &Attempt<'_>) -> Option<Arc<Lease>> {
+    let lease = attempt.turn.link.as_ref()?.lease.as_ref()?.upgrade()?;
+    lease.downcast::<Lease>().ok()?.share(&attempt.target.node)
 }

@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::Either;
 use nuthatch_proto::position::Token;
 use nuthatch_proto::resp::{Frame, encode_request};
 use tokio::time::Instant;
@@ -136,17 +137,16 @@ impl Client {
     }
 
     /// Sends a payload under this handle's conditions, and notes the position of its writes.
-    pub(super) async fn call_fresh(
-        &self,
-        target: &Target,
+    pub(super) fn call_fresh<'a>(
+        &'a self,
+        target: &'a Target,
         connection: &Connection,
         payload: Payload,
         writes: bool,
         deadline: Instant,
-        queued: impl FnOnce(),
-    ) -> Exchange {
+    ) -> impl Future<Output = Exchange> + use<'a> {
         let Some(freshness) = &self.freshness else {
-            return self.cluster.call_then(connection, payload, deadline, queued).await;
+            return Either::Left(self.cluster.call(connection, payload, deadline));
         };
         let token = if target.replica { freshness.token() } else { freshness.given.clone() };
         // A standalone address may be a replica, or a proxy port that reads from replicas once it has a bound.
@@ -169,29 +169,30 @@ impl Client {
         }
         let (before, own) = (conditions.count(), payload.replies);
         let replies = 2 * before + own + usize::from(written.is_some());
-        let mut exchange = self
-            .cluster
-            .call_then(connection, Payload { bytes: bytes.into(), replies, ..payload }, deadline, queued)
-            .await;
-        // Without its position, no write counts as acknowledged.
-        let mut replies = std::mem::take(&mut exchange.earlier);
-        let Ok(last) = &mut exchange.last else { return exchange };
-        if let Some(mut written) = written.map(|written| lock(written)) {
-            match last.as_bytes().and_then(|text| Token::parse(text).ok()) {
-                Some(token) => {
-                    written.token.merge(&token);
-                    written.untracked.remove(target.node.address());
+        let answer =
+            self.cluster.call(connection, Payload { bytes: bytes.into(), replies, ..payload }, deadline);
+        Either::Right(Box::pin(async move {
+            let mut exchange = answer.await;
+            // Without its position, no write counts as acknowledged.
+            let mut replies = std::mem::take(&mut exchange.earlier);
+            let Ok(last) = &mut exchange.last else { return exchange };
+            if let Some(mut written) = written.map(|written| lock(written)) {
+                match last.as_bytes().and_then(|text| Token::parse(text).ok()) {
+                    Some(token) => {
+                        written.token.merge(&token);
+                        written.untracked.remove(target.node.address());
+                    }
+                    None => _ = written.untracked.insert(Arc::clone(target.node.address())),
                 }
-                None => _ = written.untracked.insert(Arc::clone(target.node.address())),
             }
-        }
-        if let Some(refusal) =
-            replies.iter().take(before).find_map(Frame::as_error).filter(|_| target.replica)
-        {
-            return Exchange::failed(ErrorKind::Server(refusal.to_owned()), true);
-        }
-        replies.drain(..before);
-        replies.drain(own - 1..).take(1).for_each(|reply| *last = reply);
-        Exchange { earlier: replies, ..exchange }
+            if let Some(refusal) =
+                replies.iter().take(before).find_map(Frame::as_error).filter(|_| target.replica)
+            {
+                return Exchange::failed(ErrorKind::Server(refusal.to_owned()), true);
+            }
+            replies.drain(..before);
+            replies.drain(own - 1..).take(1).for_each(|reply| *last = reply);
+            Exchange { earlier: replies, ..exchange }
+        }))
     }
 }

@@ -157,7 +157,7 @@ impl Client {
     }
 
     /// Sends the commands until each has its result.
-    async fn rounds(&self, requests: &[Request], only_reads: bool, ticket: Ticket) -> Results {
+    async fn rounds(&self, requests: &[Request], only_reads: bool, mut ticket: Ticket) -> Results {
         let deadline = self.deadline();
         if (!self.cluster.is_discovered() || requests.iter().any(|request| request.publishes))
             && let Err(error) = Box::pin(self.cluster.await_recent(deadline)).await
@@ -232,7 +232,7 @@ impl Client {
             let failure = results[one.index].take().and_then(Result::err).filter(|_| one.target.is_none());
             results[one.index] = Some(Err(failure.unwrap_or_else(timed_out_in_line)));
         }
-        ticket.end(results.iter().flatten().any(may_have_run));
+        ticket.finish(results.iter().flatten().any(may_have_run));
         results
     }
 
@@ -286,14 +286,14 @@ impl Client {
             payload.bytes = bytes.into();
             let (target, first) = (&group[0].0, pending[group[0].1].request);
             let (access, writes) = (Request::access_of(requests()), requests().any(|request| request.writes));
-            exchanges.push(self.exchange(
-                Attempt { ticket, turn, target, first, access, writes, may_lead, deadline },
-                payload,
-            ));
+            let is_last_step = may_lead && requests().all(|request| request.writes);
+            let attempt =
+                Attempt { ticket, turn, target, first, access, writes, may_lead, is_last_step, deadline };
+            exchanges.push(self.exchange(attempt, payload)?);
         }
         let mut outcomes = Vec::with_capacity(pending.len());
         for (group, exchange) in groups.iter().zip(join_all(exchanges).await) {
-            let Exchange { earlier, last, unconfirmed } = exchange?;
+            let Exchange { earlier, last, unconfirmed } = exchange;
             let mut earlier = earlier.into_iter();
             for (target, at) in group {
                 let reply = earlier.nth(usize::from(target.asking)).map_or_else(|| last.clone(), Ok);

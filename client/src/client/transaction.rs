@@ -198,7 +198,8 @@ impl Watch {
     #[doc = call_errors!()]
     pub async fn run<T>(&self, command: Command<T>) -> Result<T, Error> {
         let Inner { client, slot, finished, .. } = &*self.0;
-        let request = command.request?.inline_script();
+        let mut request = command.request?;
+        request.inline_script();
         if finished.load(Ordering::Relaxed) {
             return Err(already_finished());
         }
@@ -236,9 +237,9 @@ impl Watch {
         let span = trace::command(client, &request);
         span.node(&target.node);
         let watch = self.clone();
-        let call = client.state.order.run(client.scope(&request), |ticket| async move {
+        let call = client.state.order.run(client.scope(&request), |mut ticket| async move {
             let result = watch.send_in_turn(&request, &ticket).await;
-            ticket.end(may_have_run(&result));
+            ticket.finish(may_have_run(&result));
             result
         });
         let result = span.instrument(call).await;
@@ -250,8 +251,9 @@ impl Watch {
         let Inner { client, target, lease, interrupted, .. } = &*self.0;
         let deadline = client.deadline();
         ticket.turn_alone(deadline).await.ok_or_else(timed_out_in_line)?;
-        let payload = Payload { hold: request.writes.then(|| ticket.hold(true)), ..target.payload(request) };
-        let mut exchange = client.call_fresh(target, lease, payload, request.writes, deadline, || ()).await;
+        let payload =
+            Payload { hold: request.writes.then(|| ticket.hold(true, false)), ..target.payload(request) };
+        let mut exchange = client.call_fresh(target, lease, payload, request.writes, deadline).await;
         let conflict = request.replies > 1 && exchange.last == Ok(Frame::Null);
         if request.writes && !conflict && !exchange.is_unsent() {
             client.cluster.writers.note(&target.node, lease);

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use nuthatch_proto::resp::Frame;
 use tokio::io::AsyncWrite;
 use tokio::sync::oneshot;
@@ -191,7 +191,9 @@ impl Session {
             if self.oldest_since.take().is_some() {
                 self.shared.health.set_status(Status::Busy);
             }
-            first.hold = None;
+            if let Some(hold) = first.hold.take() {
+                hold.answered(first.earlier.iter().chain([&frame]).any(|reply| reply.as_error().is_some()));
+            }
             first.finish(Ok(frame));
             self.waiting.pop_front();
         }
@@ -208,11 +210,14 @@ impl Session {
         let mut commands = 0;
         while self.connected
             && self.output.len() < OUTPUT_HIGH
-            && let Some(Envelope { payload, deadline, answer }) = queue.envelopes.pop_front()
+            && let Some(Envelope { mut payload, lent, deadline, answer }) = queue.envelopes.pop_front()
         {
             queue.bytes -= payload.bytes.len();
-            if answer.is_closed() {
-                continue;
+            match lent.map(|bytes| bytes.upgrade()) {
+                Some(Some(bytes)) => payload.bytes = Bytes::clone(&bytes),
+                Some(None) => continue,
+                None if answer.is_closed() => continue,
+                None => {}
             }
             let begin = self.written + self.output.len() as u64;
             self.output.extend_from_slice(&payload.bytes);
@@ -231,9 +236,6 @@ impl Session {
                 deadline,
             });
             commands += payload.replies;
-        }
-        if self.connected && take(&mut queue.contended) {
-            self.shared.space.notify_one();
         }
         let (earliest, retired) = (queue.earliest.take(), take(&mut queue.retired));
         let more = !queue.envelopes.is_empty();
@@ -380,7 +382,7 @@ impl Session {
             waiter.finish(Err(Failure { kind: ErrorKind::Deadline, unsent: false }));
         }
         let mut queue = lock(&self.shared.queue);
-        let Queue { envelopes, bytes, contended, .. } = &mut *queue;
+        let Queue { envelopes, bytes, .. } = &mut *queue;
         for _ in 0..envelopes.len() {
             let Some(envelope) = envelopes.pop_front() else { break };
             if envelope.deadline > now && !envelope.answer.is_closed() {
@@ -389,9 +391,6 @@ impl Session {
                 *bytes -= envelope.payload.bytes.len();
                 envelope.refuse(ErrorKind::Deadline);
             }
-        }
-        if take(contended) {
-            self.shared.space.notify_one();
         }
         let sent = self.waiting.iter().filter(|waiter| waiter.is_awaited()).map(|waiter| waiter.deadline);
         sent.chain(envelopes.iter().map(|envelope| envelope.deadline)).min()
@@ -406,7 +405,6 @@ impl Drop for Session {
         (queue.closed, queue.bytes) = (Some(self.reason.clone()), 0);
         let envelopes = take(&mut queue.envelopes);
         drop(queue);
-        self.shared.space.notify_one();
         self.shared.environment.counters.connections_closed.add(usize::from(self.connected));
         self.observer.iter().for_each(|observer| observer.closed());
         for waiter in &mut self.waiting {

@@ -5,7 +5,6 @@
 //! after the retry, and a later write overtakes the refused call, which fails.
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::task::Waker;
 
@@ -13,12 +12,16 @@ use foldhash::HashMap;
 use nuthatch_proto::slot::Slot;
 use smallvec::SmallVec;
 
+use super::index::Phase::{self, SentRead, SentWrite, WaitingRead, WaitingWrite};
+use super::index::{Index, Place};
 use super::job::Detach;
 
 /// With more calls than this, a task that cannot follow its earlier ones gets a connection for calls of any kind.
 const CROWD: usize = 8;
+/// An empty line keeps tables up to this size for the next calls.
+const CAPACITY_KEPT: usize = 16;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Lane {
     /// Its calls come after all earlier calls, and before all later ones.
     All,
@@ -96,27 +99,7 @@ pub(super) enum State {
     Aside,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
-    WaitingRead,
-    WaitingWrite,
-    SentRead,
-    SentWrite,
-}
-
-use Phase::{SentRead, SentWrite, WaitingRead, WaitingWrite};
-
-const PHASES: [Phase; 4] = [WaitingRead, WaitingWrite, SentRead, SentWrite];
-
-/// Numbers are even. A call's position is its number, except that the calls in an enclosure share the odd one before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    position: u64,
-    number: u64,
-}
-
-const FIRST: Place = Place { position: 0, number: 0 };
-const LAST: Place = Place { position: u64::MAX, number: u64::MAX };
+const WAITING: &[Phase] = &[WaitingRead, WaitingWrite];
 
 pub(super) struct Call {
     scope: Scope,
@@ -144,8 +127,28 @@ impl Call {
         home.into_iter().chain(slots.iter().copied().map(Lane::Slot))
     }
 
-    fn link(&self) -> Option<&Link> {
-        if let State::Sent(link) = &self.state { link.as_ref() } else { None }
+    fn reindex(
+        &self,
+        before: Option<Phase>,
+        after: Option<Phase>,
+        depth: Depth,
+        lanes: &mut HashMap<Lane, Index>,
+    ) {
+        for lane in self.lanes(depth).filter(|_| before != after) {
+            let index = lanes.entry(lane).or_default();
+            if let Some(phase) = before {
+                index.remove(phase, self.place);
+            }
+            if let Some(phase) = after {
+                index.insert(phase, self.place);
+            }
+        }
+    }
+
+    fn run_on_end(&mut self) {
+        if let Some(on_end) = self.scope.on_end.take() {
+            on_end();
+        }
     }
 
     fn wake(&mut self) {
@@ -167,16 +170,18 @@ enum Depth {
 #[derive(Default)]
 pub(super) struct Line {
     /// By number.
-    calls: BTreeMap<u64, Call>,
-    index: BTreeSet<(Lane, Phase, Place)>,
+    calls: HashMap<u64, Call>,
     depth: Depth,
+    last_number: u64,
+    /// The jobs up to this number are detached, if a call has waited at all.
+    last_detached: Option<u64>,
+    /// No attempt has succeeded since the last refusal. Calls are sent one by one, so that none is overtaken when the server recovers.
+    is_recovering: bool,
+    /// The version of the slot map that chose the homes of all calls, if each has one.
+    map_version: Option<u64>,
+    lanes: HashMap<Lane, Index>,
     /// The last write that may have run while an earlier call was unfinished.
     written: HashMap<Lane, Place>,
-    last_number: u64,
-    /// The jobs up to this number are detached.
-    last_detached: u64,
-    /// No attempt has ended a call since the last refusal. Calls are sent one by one, so that none is overtaken when the server recovers.
-    is_recovering: bool,
 }
 
 impl Line {
@@ -190,11 +195,11 @@ impl Line {
         position: Option<u64>,
         job: Option<Weak<dyn Detach>>,
     ) -> u64 {
-        if let Some((_, previous)) = self.calls.last_key_value() {
-            let is_homeless = |scope: &Scope| scope.home.is_none() && scope.has_slots();
-            let homes_agree = previous.scope.map_version == scope.map_version
-                && !is_homeless(&previous.scope)
-                && !is_homeless(&scope);
+        let map_version = (scope.home.is_some() || !scope.has_slots()).then_some(scope.map_version);
+        if self.is_empty() {
+            self.map_version = map_version;
+        } else {
+            let homes_agree = map_version.is_some() && map_version == self.map_version;
             self.deepen(if homes_agree { Depth::Homes } else { Depth::Slots });
         }
         if self.depth == Depth::Slots {
@@ -203,9 +208,10 @@ impl Line {
         self.last_number += 2;
         let number = self.last_number;
         let place = Place { position: position.unwrap_or(number), number };
-        let call = Call { scope, place, state: State::Aside, holds: 0, has_ended: false, waker: None, job };
+        let state = State::Waiting { may_follow: true };
+        let call = Call { scope, place, state, holds: 0, has_ended: false, waker: None, job };
+        call.reindex(None, call.phase(), self.depth, &mut self.lanes);
         self.calls.insert(number, call);
-        self.update(number, |call| call.state = State::Waiting { may_follow: true });
         number
     }
 
@@ -214,64 +220,48 @@ impl Line {
             return;
         }
         self.depth = depth;
-        for call in self.calls.values_mut() {
+        let mut calls = SmallVec::<[_; 1]>::from_iter(self.calls.values_mut());
+        calls.sort_unstable_by_key(|call| call.place);
+        for call in calls {
             if depth == Depth::Slots {
                 call.scope.resolve_slots();
             }
-            if let Some(phase) = call.phase() {
-                self.index.extend(call.lanes(depth).map(|lane| (lane, phase, call.place)));
-            }
+            call.reindex(None, call.phase(), depth, &mut self.lanes);
         }
     }
 
-    /// The calls of a lane and a phase between two places, which are left out.
-    fn between(
-        &self,
-        lane: Lane,
-        phase: Phase,
-        from: Place,
-        to: Place,
-    ) -> impl DoubleEndedIterator<Item = Place> {
-        let places = self.index.range((lane, phase, from)..(lane, phase, to));
-        places.map(|&(_, _, place)| place).filter(move |&place| place != from)
-    }
-
-    fn has(&self, lane: Lane, phases: &[Phase], from: Place, to: Place) -> bool {
-        phases.iter().any(|&phase| self.between(lane, phase, from, to).next().is_some())
+    fn lanes_of<'a>(&'a self, call: &'a Call) -> impl Iterator<Item = &'a Index> {
+        call.lanes(self.depth).filter_map(|lane| self.lanes.get(&lane))
     }
 
     fn link_at(&self, place: Place) -> Option<&Link> {
-        self.calls.get(&place.number)?.link()
+        let State::Sent(link) = &self.calls.get(&place.number)?.state else { return None };
+        link.as_ref()
     }
 
     /// The turn that the call can have now.
     fn turn_of(&self, call: &Call) -> Option<Turn> {
+        let (place, only_reads) = (call.place, call.scope.only_reads);
         let mut turn = Turn { home: call.scope.home, ..Turn::default() };
-        if call.holds > 0 {
+        let is_barred = self.depth != Depth::Nothing
+            && self.lanes.get(&Lane::All).is_some_and(|all| all.has_before(WAITING, place));
+        if call.holds > 0 || is_barred {
             return None;
         }
-        if self.depth == Depth::Nothing {
-            return Some(turn);
-        }
-        let place = call.place;
-        if self.has(Lane::All, &[WaitingWrite], FIRST, place) {
-            return None;
-        }
-        let conflicts: &[Phase] = if call.scope.only_reads { &[SentWrite] } else { &[SentRead, SentWrite] };
-        for lane in call.lanes(self.depth) {
+        let conflicts: &[Phase] = if only_reads { &[SentWrite] } else { &[SentRead, SentWrite] };
+        for lane in self.lanes_of(call) {
             // Later calls have been sent only if this one is a retry, or is in an enclosure.
-            if self.has(lane, &[WaitingRead, WaitingWrite], FIRST, place)
-                || self.has(lane, conflicts, place, LAST)
-            {
+            if lane.has_before(WAITING, place) || lane.has_after(conflicts, place) {
                 return None;
             }
-            // Whatever was sent before the last write is on its connection.
-            let last_write = self.between(lane, SentWrite, FIRST, place).next_back();
-            let mut reads = self.between(lane, SentRead, last_write.unwrap_or(FIRST), place).rev();
-            if call.scope.only_reads && !turn.must_follow {
-                turn.link = reads.next().and_then(|read| self.link_at(read)).cloned();
+            if only_reads && !turn.must_follow {
+                turn.link = lane.before(SentRead, place).next().and_then(|read| self.link_at(read)).cloned();
             }
-            for earlier in reads.take_while(|_| !call.scope.only_reads).chain(last_write) {
+            // Whatever was sent before the last write is on its connection.
+            let last_write = lane.before(SentWrite, place).next();
+            let reads =
+                lane.before(SentRead, place).take_while(|&read| !only_reads && Some(read) > last_write);
+            for earlier in reads.chain(last_write) {
                 let link = self.link_at(earlier)?;
                 let other = turn.link.replace(link.clone()).filter(|_| turn.must_follow);
                 if other.is_some_and(|other| other.connection != link.connection) {
@@ -279,7 +269,7 @@ impl Line {
                 }
                 turn.must_follow = true;
             }
-            turn.has_company |= turn.must_follow || self.has(lane, &[WaitingRead, WaitingWrite], place, LAST);
+            turn.has_company |= turn.must_follow || lane.has_after(WAITING, place);
         }
         let may_follow = matches!(call.state, State::Waiting { may_follow: true });
         turn.leads_crowd = !may_follow && self.calls.len() > CROWD;
@@ -304,7 +294,7 @@ impl Line {
     /// `None` until the earlier writes have seen their replies.
     pub(super) fn has_missed_write(&self, number: u64) -> Option<bool> {
         let call = self.calls.get(&number)?;
-        let follows = |phase| call.lanes(self.depth).any(|lane| self.has(lane, &[phase], FIRST, call.place));
+        let follows = |phase| self.lanes_of(call).any(|lane| lane.has_before(&[phase], call.place));
         (!follows(SentWrite)).then(|| follows(WaitingWrite))
     }
 
@@ -313,9 +303,12 @@ impl Line {
         if let Some(call) = self.calls.get_mut(&number) {
             call.waker = Some(waker.clone());
         }
-        let attached = self.calls.range_mut(self.last_detached + 1..);
-        self.last_detached = self.last_number;
-        attached.filter_map(|(_, call)| call.job.take()).collect()
+        match self.last_detached.replace(self.last_number) {
+            Some(last) => (last + 1..=self.last_number)
+                .filter_map(|number| self.calls.get_mut(&number)?.job.take())
+                .collect(),
+            None => self.calls.values_mut().filter_map(|call| call.job.take()).collect(),
+        }
     }
 
     pub(super) fn retry(&mut self, number: u64) {
@@ -334,9 +327,9 @@ impl Line {
         });
     }
 
-    pub(super) fn note_written(&mut self, number: u64, slots: &[Slot]) {
+    pub(super) fn note_written(&mut self, number: u64, lanes: impl Iterator<Item = Lane>) {
         let Some(call) = self.calls.get(&number) else { return };
-        for lane in slots.iter().copied().map(Lane::Slot) {
+        for lane in lanes {
             let last = self.written.entry(lane).or_insert(call.place);
             *last = call.place.max(*last);
         }
@@ -352,24 +345,40 @@ impl Line {
             .any(|last| *last > call.place && last.number > number)
     }
 
+    /// Notes that the call's attempt, if it has one, was its last and may have run.
+    fn conclude(&mut self, number: u64) {
+        let Some(call) = self.calls.get(&number).filter(|call| matches!(call.state, State::Sent(_))) else {
+            return;
+        };
+        self.is_recovering = false;
+        let overtakes = !call.scope.only_reads
+            && self.lanes_of(call).flat_map(Index::firsts).any(|first| first < call.place);
+        if overtakes && let Some(Call { scope, .. }) = self.calls.get_mut(&number) {
+            scope.resolve_slots();
+            let primary = scope.home.filter(|&home| home == Lane::Primary);
+            let lanes = scope.slots.clone().into_iter().map(Lane::Slot).chain(primary);
+            self.note_written(number, lanes);
+        }
+    }
+
+    /// One of the call's holds was dropped. If the call `has_succeeded`, later calls need not wait for it to see that.
+    pub(super) fn release(&mut self, number: u64, has_succeeded: bool) {
+        if has_succeeded {
+            self.conclude(number);
+        }
+        self.update(number, |call| {
+            call.holds -= 1;
+            if has_succeeded {
+                call.state = State::Aside;
+                call.run_on_end();
+            }
+        });
+    }
+
     /// The call's ticket was dropped.
     pub(super) fn end(&mut self, number: u64, may_have_run: bool) {
-        let Some(call) = self.calls.get(&number) else { return };
-        let (place, is_write) = (call.place, call.phase() == Some(SentWrite));
-        if matches!(call.state, State::Sent(_)) && may_have_run {
-            self.is_recovering = false;
-        }
-        let overtakes = is_write
-            && may_have_run
-            && call.lanes(self.depth).any(|lane| self.has(lane, &PHASES, FIRST, place));
-        if overtakes && let Some(call) = self.calls.get_mut(&number) {
-            call.scope.resolve_slots();
-            let slots = call.scope.slots.clone();
-            if call.scope.home == Some(Lane::Primary) {
-                let last = self.written.entry(Lane::Primary).or_insert(place);
-                *last = place.max(*last);
-            }
-            self.note_written(number, &slots);
+        if may_have_run {
+            self.conclude(number);
         }
         self.update(number, |call| {
             call.has_ended = true;
@@ -386,44 +395,43 @@ impl Line {
         let Some(call) = self.calls.get_mut(&number) else { return };
         let before = call.phase();
         change(call);
-        call.wake();
         let is_over = call.has_ended && call.holds == 0;
-        if self.depth != Depth::Nothing {
-            let after = call.phase().filter(|_| !is_over);
-            let lanes = SmallVec::<[Lane; 2]>::from_iter(call.lanes(self.depth));
-            for &lane in lanes.iter().filter(|_| before != after) {
-                if let Some(phase) = before {
-                    self.index.remove(&(lane, phase, call.place));
-                }
-                self.index.extend(after.map(|phase| (lane, phase, call.place)));
+        call.reindex(before, call.phase().filter(|_| !is_over), self.depth, &mut self.lanes);
+        if is_over {
+            call.run_on_end();
+        }
+        if self.last_detached.is_some() {
+            self.wake_after(number);
+        }
+        if is_over {
+            self.calls.remove(&number);
+            if self.is_empty() {
+                self.reset();
             }
-            self.wake_first(&lanes);
-        }
-        if is_over && let Some(on_end) = self.calls.remove(&number).and_then(|call| call.scope.on_end) {
-            on_end();
-        }
-        if self.calls.is_empty() {
-            self.depth = Depth::Nothing;
-            self.written = HashMap::default();
-            self.last_detached = 0;
-            self.is_recovering = false;
         }
     }
 
-    /// Each woken call that goes on wakes the next.
-    fn wake_first(&mut self, lanes: &[Lane]) {
-        if self.last_detached == 0 {
-            return;
-        }
-        if lanes.contains(&Lane::All) {
+    /// Wakes the first calls of that call's lanes. Each that goes on wakes the next.
+    fn wake_after(&mut self, number: u64) {
+        let Some(call) = self.calls.get(&number) else { return };
+        if call.scope.home == Some(Lane::All) {
             return self.calls.values_mut().for_each(Call::wake);
         }
-        let phases = lanes.iter().flat_map(|&lane| PHASES.map(|phase| (lane, phase)));
-        for (lane, phase) in phases.chain([(Lane::All, WaitingWrite)]) {
-            let first = self.between(lane, phase, FIRST, LAST).next();
-            if let Some(call) = first.and_then(|place| self.calls.get_mut(&place.number)) {
+        let firsts = self.lanes_of(call).chain(self.lanes.get(&Lane::All)).flat_map(Index::firsts);
+        for place in SmallVec::<[Place; 4]>::from_iter(firsts.chain([call.place])) {
+            if let Some(call) = self.calls.get_mut(&place.number) {
                 call.wake();
             }
         }
+    }
+
+    fn reset(&mut self) {
+        if self.calls.capacity().max(self.lanes.capacity()).max(self.written.capacity()) > CAPACITY_KEPT {
+            *self = Self::default();
+        }
+        self.depth = Depth::Nothing;
+        self.last_detached = None;
+        self.is_recovering = false;
+        self.written.clear();
     }
 }
