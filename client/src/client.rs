@@ -8,6 +8,7 @@ mod commands;
 mod documents;
 mod exchange;
 pub(crate) mod freshness;
+mod lone;
 pub(crate) mod pipeline;
 mod primaries;
 mod scan;
@@ -43,6 +44,8 @@ use crate::subscription::Hubs;
 use crate::topology::Cluster;
 
 /// What the clones of a client share besides the cluster.
+// Calls change its reference count, which must not share a cache line with what they read.
+#[repr(align(64))]
 pub(crate) struct State {
     durability: DefaultDurability,
     pub(crate) order: Order,

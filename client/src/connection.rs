@@ -8,12 +8,12 @@ mod session;
 pub(crate) mod wire;
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use nuthatch_proto::resp::Frame;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -167,6 +167,21 @@ impl Exchange {
     }
 }
 
+/// The replies to a payload. If it is dropped while the payload is queued, that is not sent.
+pub(crate) struct Answer {
+    answered: oneshot::Receiver<Exchange>,
+    _kept: Option<Arc<Bytes>>,
+}
+
+impl Future for Answer {
+    type Output = Exchange;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Exchange> {
+        let answer = Pin::new(&mut self.answered).poll(cx);
+        answer.map(|exchange| exchange.unwrap_or_else(|_| Exchange::failed(shutting_down(), false)))
+    }
+}
+
 /// A connection that has ended, with the writes that its server may still run.
 pub(crate) struct Unanswered {
     pub(crate) wire: Wire,
@@ -267,6 +282,8 @@ impl Shared {
 
 /// A connection, established or on its way. Dropping it closes it.
 #[derive(Debug)]
+// Calls change its reference count, which must not share a cache line with what they read.
+#[repr(align(64))]
 pub(crate) struct Connection {
     pub(crate) id: u64,
     shared: Arc<Shared>,
@@ -318,12 +335,8 @@ impl Connection {
         lock(&self.shared.queue).bytes
     }
 
-    /// Queues a payload at once, and returns the future of its replies. If that is dropped while the payload is queued, it is not sent.
-    pub(crate) fn call(
-        &self,
-        mut payload: Payload,
-        deadline: Instant,
-    ) -> impl Future<Output = Exchange> + use<> {
+    /// Queues a payload at once.
+    pub(crate) fn call(&self, mut payload: Payload, deadline: Instant) -> Answer {
         let (answer, answered) = oneshot::channel();
         let options = &self.shared.environment.options;
         let queue = lock(&self.shared.queue);
@@ -343,10 +356,7 @@ impl Connection {
                 queue.envelopes.push_back(envelope);
             });
         }
-        answered.map(move |exchange| {
-            drop(kept);
-            exchange.unwrap_or_else(|_| Exchange::failed(shutting_down(), false))
-        })
+        Answer { answered, _kept: kept }
     }
 
     /// Closes the connection soon if requests are waiting and the server stays silent.

@@ -264,6 +264,12 @@ fn cacheable(request: &Request) -> Option<&[u8]> {
         .then(|| request.words().nth(1))?
 }
 
+/// A loop of hits must not starve timers, or the task that receives invalidations.
+pub(crate) async fn cooperate(hit: Arc<Read>) -> Arc<Read> {
+    consume_budget().await;
+    hit
+}
+
 fn size(frame: &Frame) -> usize {
     let pairs =
         if let Frame::Map(pairs) = frame { pairs.iter().map(|(k, v)| size(k) + size(v)).sum() } else { 0 };
@@ -314,7 +320,7 @@ impl Client {
 
     /// The cache and the key, if the cache may answer.
     fn cache_for<'a>(&'a self, request: &'a Request) -> Option<(&'a Arc<Store>, &'a [u8])> {
-        let store = self.state.cache.get()?;
+        let store = self.state.cache.get().filter(|_| self.settings.cached)?;
         let is_allowed = self
             .freshness
             .as_ref()
@@ -323,19 +329,17 @@ impl Client {
     }
 
     /// A hit that needs no place in the order, because the task has no other call.
-    pub(crate) async fn instant_hit(&self, request: &Request) -> Option<Arc<Read>> {
+    pub(crate) fn instant_hit(&self, request: &Request) -> Option<Arc<Read>> {
         let (store, key) = self.cache_for(request).filter(|_| self.state.order.is_idle())?;
         let read = store.lookup(key, request, &self.cluster.target(request.slot))?;
         self.counters().cache_hits.add(1);
-        // A loop of hits must not starve timers, or the task that receives invalidations.
-        consume_budget().await;
         Some(read)
     }
 
     /// Like [`Self::read_cached`], as a call of its own.
     pub(crate) async fn read_with_expiry(&self, request: Request) -> Fetched {
-        if let Some(read) = self.instant_hit(&request).await {
-            return Some(Ok(read));
+        if let Some(read) = self.instant_hit(&request) {
+            return Some(Ok(cooperate(read).await));
         }
         let (client, scope) = (self.clone(), self.scope(&request));
         let read = |ticket| async move { client.read_cached(&request, &ticket, client.deadline()).await };
@@ -363,8 +367,7 @@ impl Client {
         let node = self.cluster.target(request.slot);
         if let Some(read) = store.lookup(key, request, &node) {
             self.counters().cache_hits.add(1);
-            consume_budget().await;
-            return Some(Ok(read));
+            return Some(Ok(cooperate(read).await));
         }
         self.counters().cache_misses.add(1);
         let source = store.source(&node);

@@ -69,6 +69,8 @@ struct Idle {
 }
 
 #[derive(Debug)]
+// Calls change its reference count, which must not share a cache line with what they read.
+#[repr(align(64))]
 pub(crate) struct Node {
     this: Weak<Self>,
     address: Arc<str>,

@@ -106,7 +106,7 @@ pub enum Durability {
     /// When every in-sync replica has it, so that no failover loses it. Only in a Nuthatch cluster: elsewhere, calls fail
     /// without being sent.
     InSync,
-    /// When that many replicas have it, by `WAIT` on a connection that carried only this call. If they do not confirm
+    /// When that many replicas have it, by `WAIT` on a connection that carries only this task's calls. If they do not confirm
     /// before the deadline, the call fails with the code `UNCERTAIN`. Works with Redis and Valkey too.
     Replicas(u16),
 }

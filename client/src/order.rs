@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout_at};
 
 use self::job::Detach;
 pub(crate) use self::job::Job;
+use self::line::{FIRST_NUMBER, Line, State};
 pub(crate) use self::line::{Lane, Link, OnEnd, Scope, Turn};
-use self::line::{Line, State};
 use crate::lock;
 
 const SHARDS: usize = 64;
@@ -54,11 +54,29 @@ impl Caller {
     }
 }
 
+/// A call that is its task's only one, and is in no line yet.
+pub(crate) trait Lone: Send + Sync {
+    /// Calls [`Order::promote`], unless the call has done that or has left.
+    fn enter_line(&self);
+}
+
 #[derive(Default)]
 struct Lines {
+    /// With whether a server may still run the call.
+    lone: HashMap<Caller, (Arc<dyn Lone>, bool)>,
     by_caller: HashMap<Caller, Box<Line>>,
     /// Spares the next caller its allocations.
     spare: Option<Box<Line>>,
+}
+
+impl Lines {
+    fn has(&self, caller: Caller) -> bool {
+        self.lone.contains_key(&caller) || self.by_caller.contains_key(&caller)
+    }
+
+    fn of(&mut self, caller: Caller) -> &mut Line {
+        self.by_caller.entry(caller).or_insert_with(|| self.spare.take().unwrap_or_default())
+    }
 }
 
 type Shard = Arc<Mutex<Lines>>;
@@ -76,10 +94,66 @@ impl Order {
     }
 
     /// Whether the current task has no unfinished call.
-    #[cfg(feature = "near-cache")]
     pub(crate) fn is_idle(&self) -> bool {
         let caller = Caller::current();
-        !lock(self.shard(caller)).by_caller.contains_key(&caller)
+        !lock(self.shard(caller)).has(caller)
+    }
+
+    /// Notes a call that is to be sent, and returns its hold. Fails unless the task is idle.
+    pub(crate) fn enter(
+        &self,
+        caller: Caller,
+        call: Arc<dyn Lone>,
+        only_reads: bool,
+        changes_data: bool,
+    ) -> Result<Option<Hold>, ()> {
+        let shard = self.shard(caller);
+        let mut lines = lock(shard);
+        if lines.has(caller) {
+            return Err(());
+        }
+        lines.lone.insert(caller, (call, !only_reads));
+        let entry = || Entry { shard: Arc::clone(shard), caller, number: FIRST_NUMBER };
+        Ok((!only_reads).then(|| Hold {
+            entry: entry(),
+            changes_data,
+            is_last_step: true,
+            has_succeeded: false,
+        }))
+    }
+
+    /// The lone call has succeeded.
+    pub(crate) fn leave(&self, caller: Caller) {
+        lock(self.shard(caller)).lone.remove(&caller);
+    }
+
+    /// Like [`Self::run`], for the lone call, which is on that connection.
+    pub(crate) fn promote<F>(
+        &self,
+        caller: Caller,
+        scope: Scope,
+        link: Link,
+        call: impl FnOnce(Ticket) -> F,
+    ) -> Job<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        Job::new(|job| {
+            let shard = self.shard(caller);
+            let mut lines = lock(shard);
+            let is_held = lines.lone.remove(&caller).is_some_and(|(_, is_held)| is_held);
+            let line = lines.of(caller);
+            let number = line.insert(scope, None, Some(job));
+            line.update(number, |call| {
+                call.state = State::Sent(Some(link));
+                call.holds = is_held.into();
+            });
+            call(Ticket {
+                entry: Entry { shard: Arc::clone(shard), caller, number },
+                position: None,
+                may_have_run: true,
+            })
+        })
     }
 
     /// Takes a place for the current task, and returns the call's future. Other calls can drive it.
@@ -101,9 +175,13 @@ impl Order {
         let enclosure =
             enclosure.filter(|outer| outer.caller == caller && outer.shard == Arc::as_ptr(shard).addr());
         let position = enclosure.map(|outer| outer.position);
-        let Lines { by_caller, spare } = &mut *lock(shard);
-        let line = by_caller.entry(caller).or_insert_with(|| spare.take().unwrap_or_default());
-        let number = line.insert(scope, position, job);
+        let mut lines = lock(shard);
+        while let Some(lone) = lines.lone.get(&caller).map(|(call, _)| Arc::clone(call)) {
+            drop(lines);
+            lone.enter_line();
+            lines = lock(shard);
+        }
+        let number = lines.of(caller).insert(scope, position, job);
         Ticket { entry: Entry { shard: Arc::clone(shard), caller, number }, position, may_have_run: true }
     }
 }
@@ -118,8 +196,12 @@ struct Entry {
 
 impl Entry {
     fn with_line<T: Default>(&self, action: impl FnOnce(&mut Line, u64) -> T) -> T {
-        let Lines { by_caller, spare } = &mut *lock(&self.shard);
-        let Some(line) = by_caller.get_mut(&self.caller) else { return T::default() };
+        let Lines { lone, by_caller, spare } = &mut *lock(&self.shard);
+        let Some(line) = by_caller.get_mut(&self.caller) else {
+            // Of a lone call, only the hold comes here.
+            lone.entry(self.caller).and_modify(|(_, is_held)| *is_held = false);
+            return T::default();
+        };
         let result = action(line, self.number);
         if line.is_empty() {
             *spare = by_caller.remove(&self.caller);

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 pub(crate) use self::access::Access;
 use self::access::Traffic;
-use crate::connection::{Connection, Exchange, Health, Status};
+use crate::connection::{Connection, Health, Status};
 use crate::lock;
 use crate::order::{Caller, Turn};
 
@@ -289,8 +289,8 @@ pub(crate) struct Assignment<'a> {
 }
 
 impl Assignment<'_> {
-    pub(crate) fn finish(mut self, exchange: &Exchange) {
-        self.may_run = exchange.last.is_err() && !exchange.is_unsent();
+    pub(crate) fn finish(&mut self, may_run: bool) {
+        self.may_run = may_run;
     }
 }
 

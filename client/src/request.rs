@@ -61,7 +61,7 @@ pub(crate) struct Request {
     pub(crate) access: Access,
     pub(crate) spec: Option<&'static CommandSpec>,
     /// The source of the script that an `EVALSHA` names.
-    pub(crate) script: Option<Bytes>,
+    pub(crate) script: Option<Arc<[u8]>>,
     /// The commands of a transaction.
     pub(crate) parts: Option<Arc<[Self]>>,
     /// It needs no order with its task's calls on other keys.

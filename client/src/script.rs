@@ -1,6 +1,6 @@
 //! Lua scripts and function libraries.
 
-use bytes::Bytes;
+use std::sync::Arc;
 
 use crate::args::{Put, counted};
 use crate::request::Request;
@@ -21,7 +21,7 @@ use crate::{ArgList, Args, Client, Command, Error, ErrorKind, FromReply, ToArg};
 /// In a [`Batch`](crate::Batch) the source is always sent, so that the script keeps its place in the order.
 #[derive(Debug, Clone)]
 pub struct Script {
-    source: Bytes,
+    source: Arc<[u8]>,
     sha1: String,
     name: &'static str,
 }
@@ -31,7 +31,7 @@ impl Script {
     pub fn new(source: impl Into<String>) -> Self {
         let source = source.into();
         let sha1 = sha1_smol::Sha1::from(&source).digest().to_string();
-        Self { source: source.into(), sha1, name: "EVALSHA" }
+        Self { source: source.into_bytes().into(), sha1, name: "EVALSHA" }
     }
 
     /// Declares that the script only reads. It can then run on replicas, and is retried like any read.
@@ -49,7 +49,7 @@ impl Script {
     pub fn call<T: FromReply>(&self, keys: impl ArgList, args: impl ArgList) -> Command<T> {
         let mut command = invocation(self.name, &self.sha1, keys, args);
         if let Ok(request) = &mut command.request {
-            request.script = Some(self.source.clone());
+            request.script = Some(Arc::clone(&self.source));
         }
         command
     }

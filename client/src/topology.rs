@@ -8,12 +8,13 @@ mod refresh;
 mod sentinel;
 
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures_util::FutureExt;
 use futures_util::future::join_all;
 use nuthatch_proto::slot::Slot;
 use tokio::sync::{Notify, watch};
@@ -21,7 +22,7 @@ use tokio::time::{Instant, timeout};
 
 use self::sentinel::Sentinels;
 use crate::backoff::after;
-use crate::connection::{Connection, Environment, Exchange, Payload};
+use crate::connection::{Answer, Connection, Environment, Exchange, Payload};
 use crate::error::{Effect, Error, ErrorKind};
 use crate::events::ConnectionEvent;
 use crate::lock;
@@ -48,6 +49,8 @@ impl View {
 }
 
 /// The nodes of a client, and which slots they serve.
+// Calls change its reference count, which must not share a cache line with what they read.
+#[repr(align(64))]
 pub(crate) struct Cluster {
     pub(crate) environment: Arc<Environment>,
     pub(crate) writers: Writers,
@@ -76,18 +79,28 @@ impl Drop for Cluster {
     }
 }
 
-/// Asks for a refresh when dropped, unless that was cancelled.
-struct RefreshOnDrop<'a>(Option<&'a Cluster>);
+/// See [`Cluster::call`].
+pub(crate) struct Call<'a> {
+    answer: Answer,
+    /// Until it has succeeded.
+    cluster: Option<&'a Cluster>,
+}
 
-impl RefreshOnDrop<'_> {
-    fn cancel_if(&mut self, has_succeeded: bool) {
-        self.0.take_if(|_| has_succeeded);
+impl Future for Call<'_> {
+    type Output = Exchange;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Exchange> {
+        let answer = Pin::new(&mut self.answer).poll(cx);
+        if let Poll::Ready(Exchange { last: Ok(_), .. }) = answer {
+            self.cluster = None;
+        }
+        answer
     }
 }
 
-impl Drop for RefreshOnDrop<'_> {
+impl Drop for Call<'_> {
     fn drop(&mut self) {
-        if let Some(cluster) = self.0 {
+        if let Some(cluster) = self.cluster {
             cluster.suspect();
         }
     }
@@ -238,15 +251,9 @@ impl Cluster {
 
     /// Calls a node, and refreshes the map if the call fails, times out or is cancelled. A host that has vanished causes
     /// no connection error, so a missing reply may be the only sign of a failover.
-    pub(crate) fn call(
-        &self,
-        connection: &Connection,
-        payload: Payload,
-        deadline: Instant,
-    ) -> impl Future<Output = Exchange> + use<'_> {
+    pub(crate) fn call(&self, connection: &Connection, payload: Payload, deadline: Instant) -> Call<'_> {
         self.ensure_refresher();
-        let mut refresh = RefreshOnDrop(Some(self));
-        connection.call(payload, deadline).inspect(move |exchange| refresh.cancel_if(exchange.last.is_ok()))
+        Call { answer: connection.call(payload, deadline), cluster: Some(self) }
     }
 
     /// Has the map asked for soon.

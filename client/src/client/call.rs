@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, Either};
 use nuthatch_proto::resp::Frame;
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use crate::connection::{Exchange, Failure, Payload};
 use crate::error::{Effect, Error, ErrorKind};
 use crate::node::Node;
 use crate::options::ReadFrom;
-use crate::order::{Job, Scope, Ticket};
+use crate::order::{Job, Scope, Ticket, Turn};
 use crate::request::{ASKING, Class, Request};
 use crate::router::{Course, Step, resolve};
 use crate::trace;
@@ -65,12 +66,17 @@ impl Client {
     pub(crate) async fn execute(&self, request: Request) -> Result<Frame, Error> {
         let span = trace::command(self, &request);
         #[cfg(feature = "near-cache")]
-        if self.settings.cached
-            && let Some(read) = self.instant_hit(&request).await
-        {
-            return Ok(read.reply.clone());
+        if let Some(read) = self.instant_hit(&request) {
+            return Ok(crate::near_cache::cooperate(read).await.reply.clone());
         }
-        let result = span.instrument(self.submit(request, span.clone())).await;
+        let node = self.can_go_alone(&request).then(|| self.cluster.target(request.slot));
+        let call = match &node {
+            Some(node) => self.send_alone(request, node, &span),
+            None => Err(request),
+        };
+        let call =
+            call.map_or_else(|request| Either::Right(self.submit(request, span.clone())), Either::Left);
+        let result = span.instrument(call).await;
         self.record(&span, &result);
         result
     }
@@ -90,7 +96,7 @@ impl Client {
         let target = Some(Target { is_pinned: true, ..Target::primary(node) });
         let (client, inner_span) = (self.clone(), span.clone());
         let call = |mut ticket| async move {
-            client.drive(&mut request, &mut ticket, target, &inner_span, client.deadline()).await
+            client.drive(&mut request, &mut ticket, target, None, &inner_span, client.deadline()).await
         };
         let result = span.instrument(self.state.order.run(scope, call)).await;
         self.record(&span, &result);
@@ -122,23 +128,25 @@ impl Client {
             {
                 return result.map(|read| read.reply.clone());
             }
-            client.drive(&mut request, &mut ticket, None, &span, deadline).await
+            client.drive(&mut request, &mut ticket, None, None, &span, deadline).await
         })
     }
 
-    /// Makes attempts until one has the result. The first goes to `planned`, if there is one.
-    async fn drive(
+    /// Makes attempts until one has the result. The first goes to `planned`, if there is one, and may be `sent` already.
+    pub(super) async fn drive(
         &self,
         request: &mut Request,
         ticket: &mut Ticket,
         mut planned: Option<Target>,
+        mut sent: Option<BoxFuture<'static, Exchange>>,
         span: &trace::Span,
         mut deadline: Instant,
     ) -> Result<Frame, Error> {
         let mut course = Course::default();
         let mut previous: Option<Box<Result<Frame, Error>>> = None;
         let result = loop {
-            let Some(turn) = ticket.turn(deadline).await else {
+            let turn = if sent.is_some() { Some(Turn::default()) } else { ticket.turn(deadline).await };
+            let Some(turn) = turn else {
                 let failure = previous.and_then(|result| result.err()).filter(|_| planned.is_none());
                 break Err(failure.unwrap_or_else(timed_out_in_line));
             };
@@ -154,7 +162,7 @@ impl Client {
             {
                 break result.map_err(Error::overtaken);
             }
-            let may_move = !target.replica && !request.is_ordered_by_key;
+            let may_move = sent.is_none() && !target.replica && !request.is_ordered_by_key;
             if let Some(home) =
                 may_move.then(|| self.cluster.home_of(&target.node)).filter(|&home| Some(home) != turn.home)
             {
@@ -180,7 +188,10 @@ impl Client {
                 deadline,
             };
             let blocked_since = matches!(request.class, Class::Blocking(_)).then(Instant::now);
-            let Some(exchange) = self.exchange(attempt, target.payload(request)) else {
+            let Some(exchange) = (match sent.take() {
+                Some(exchange) => Some(Either::Left(exchange)),
+                None => self.exchange(attempt, target.payload(request)).map(Either::Right),
+            }) else {
                 ticket.wait_alone();
                 continue;
             };
@@ -225,8 +236,14 @@ impl Client {
         {
             return Target { replica: true, outlasts_stall: false, ..Target::primary(node) };
         }
-        let outlasts_stall = !request.repeatable || self.cluster.options().direct;
-        Target { outlasts_stall, ..Target::primary(self.cluster.target(request.slot)) }
+        self.first_target_at(request, self.cluster.target(request.slot))
+    }
+
+    pub(super) fn first_target_at(&self, request: &Request, primary: Arc<Node>) -> Target {
+        Target {
+            outlasts_stall: !request.repeatable || self.cluster.options().direct,
+            ..Target::primary(primary)
+        }
     }
 
     pub(super) fn next(

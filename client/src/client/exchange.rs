@@ -94,7 +94,7 @@ impl Client {
         let Attempt { target, writes, deadline, .. } = attempt;
         let caller = attempt.ticket.caller();
         let access = attempt.access.with_size(payload.bytes.len());
-        let assignment = target.node.assign(profile, caller, access, attempt.turn)?;
+        let mut assignment = target.node.assign(profile, caller, access, attempt.turn)?;
         let connection = &assignment.connection;
         let is_additional = !connection.is_established() && target.node.is_connected(profile);
         let is_movable = access.only_reads() && !payload.outlasts_stall;
@@ -115,7 +115,7 @@ impl Client {
             }
             // The server may refuse another connection, and still serve those that it has.
             let may_move = is_additional && !connection.is_open() && !connection.is_established();
-            assignment.finish(&exchange);
+            assignment.finish(exchange.last.is_err() && !exchange.is_unsent());
             if may_move { Exchange::failed(held_up(), true) } else { exchange }
         }))
     }

@@ -13,19 +13,12 @@ pub(crate) struct Settings {
     pub(crate) deadline: Duration,
     durability: Option<Durability>,
     pub(crate) reads: ReadFrom,
-    #[cfg(feature = "near-cache")]
     pub(crate) cached: bool,
 }
 
 impl Settings {
     pub(super) fn new(options: &Options) -> Self {
-        Self {
-            deadline: options.deadline,
-            durability: None,
-            reads: options.reads,
-            #[cfg(feature = "near-cache")]
-            cached: false,
-        }
+        Self { deadline: options.deadline, durability: None, reads: options.reads, cached: false }
     }
 }
 

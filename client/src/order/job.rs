@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::future::BoxFuture;
 
@@ -21,24 +21,14 @@ struct Shared<T> {
     driver: Option<Waker>,
 }
 
-impl<T> Shared<T> {
-    fn advance(&mut self, cx: &mut Context<'_>) {
-        if let Some(Poll::Ready(output)) = self.future.as_mut().map(|future| future.as_mut().poll(cx)) {
-            self.output = Some(output);
-            self.future = None;
-        }
-    }
-}
-
 impl<T: Send + 'static> Detach for Mutex<Shared<T>> {
     fn detach(self: Arc<Self>) {
         tokio::spawn(poll_fn(move |cx| {
             let mut shared = lock(&self);
-            shared.advance(cx);
-            if shared.future.is_some() {
-                shared.driver = Some(cx.waker().clone());
-                return Poll::Pending;
-            }
+            shared.driver = Some(cx.waker().clone());
+            let Some(future) = &mut shared.future else { return Poll::Ready(()) };
+            shared.output = Some(ready!(future.as_mut().poll(cx)));
+            shared.future = None;
             if let Some(owner) = shared.owner.take() {
                 owner.wake();
             }
@@ -59,6 +49,12 @@ impl<T: Send + 'static> Job<T> {
         lock(&job).future.get_or_insert_with(|| Box::pin(start(Arc::downgrade(&job) as Weak<dyn Detach>)));
         Self(job)
     }
+
+    /// For an owner that is waiting, and has not polled the job.
+    pub(crate) fn owned_by(self, owner: Option<Waker>) -> Self {
+        lock(&self.0).owner = owner;
+        self
+    }
 }
 
 impl<T> Future for Job<T> {
@@ -66,8 +62,11 @@ impl<T> Future for Job<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let mut shared = lock(&self.0);
-        shared.advance(cx);
-        if let Some(output) = shared.output.take() {
+        let Some(future) = &mut shared.future else {
+            return shared.output.take().map_or(Poll::Pending, Poll::Ready);
+        };
+        if let Poll::Ready(output) = future.as_mut().poll(cx) {
+            shared.future = None;
             return Poll::Ready(output);
         }
         shared.owner = Some(cx.waker().clone());

@@ -18,6 +18,8 @@ use super::job::Detach;
 
 /// With more calls than this, a task that cannot follow its earlier ones gets a connection for calls of any kind.
 const CROWD: usize = 8;
+/// The number of the first call in an empty line.
+pub(super) const FIRST_NUMBER: u64 = 2;
 /// An empty line keeps tables up to this size for the next calls.
 const CAPACITY_KEPT: usize = 16;
 
@@ -134,7 +136,7 @@ impl Call {
         depth: Depth,
         lanes: &mut HashMap<Lane, Index>,
     ) {
-        for lane in self.lanes(depth).filter(|_| before != after) {
+        for lane in self.lanes(depth) {
             let index = lanes.entry(lane).or_default();
             if let Some(phase) = before {
                 index.remove(phase, self.place);
@@ -210,7 +212,9 @@ impl Line {
         let place = Place { position: position.unwrap_or(number), number };
         let state = State::Waiting { may_follow: true };
         let call = Call { scope, place, state, holds: 0, has_ended: false, waker: None, job };
-        call.reindex(None, call.phase(), self.depth, &mut self.lanes);
+        if self.depth != Depth::Nothing {
+            call.reindex(None, call.phase(), self.depth, &mut self.lanes);
+        }
         self.calls.insert(number, call);
         number
     }
@@ -243,8 +247,7 @@ impl Line {
     fn turn_of(&self, call: &Call) -> Option<Turn> {
         let (place, only_reads) = (call.place, call.scope.only_reads);
         let mut turn = Turn { home: call.scope.home, ..Turn::default() };
-        let is_barred = self.depth != Depth::Nothing
-            && self.lanes.get(&Lane::All).is_some_and(|all| all.has_before(WAITING, place));
+        let is_barred = self.lanes.get(&Lane::All).is_some_and(|all| all.has_before(WAITING, place));
         if call.holds > 0 || is_barred {
             return None;
         }
@@ -277,6 +280,11 @@ impl Line {
     }
 
     pub(super) fn take_turn(&mut self, number: u64) -> Option<Turn> {
+        if self.depth == Depth::Nothing {
+            let call = self.calls.get_mut(&number).filter(|call| call.holds == 0)?;
+            call.state = State::Sent(None);
+            return Some(Turn { home: call.scope.home, ..Turn::default() });
+        }
         let turn = self.turn_of(self.calls.get(&number)?)?;
         self.update(number, |call| call.state = State::Sent(None));
         Some(turn)
@@ -363,7 +371,7 @@ impl Line {
 
     /// One of the call's holds was dropped. If the call `has_succeeded`, later calls need not wait for it to see that.
     pub(super) fn release(&mut self, number: u64, has_succeeded: bool) {
-        if has_succeeded {
+        if has_succeeded && self.depth != Depth::Nothing {
             self.conclude(number);
         }
         self.update(number, |call| {
@@ -377,7 +385,7 @@ impl Line {
 
     /// The call's ticket was dropped.
     pub(super) fn end(&mut self, number: u64, may_have_run: bool) {
-        if may_have_run {
+        if may_have_run && self.depth != Depth::Nothing {
             self.conclude(number);
         }
         self.update(number, |call| {
@@ -396,7 +404,10 @@ impl Line {
         let before = call.phase();
         change(call);
         let is_over = call.has_ended && call.holds == 0;
-        call.reindex(before, call.phase().filter(|_| !is_over), self.depth, &mut self.lanes);
+        let after = call.phase().filter(|_| !is_over);
+        if self.depth != Depth::Nothing && before != after {
+            call.reindex(before, after, self.depth, &mut self.lanes);
+        }
         if is_over {
             call.run_on_end();
         }
@@ -426,12 +437,16 @@ impl Line {
     }
 
     fn reset(&mut self) {
-        if self.calls.capacity().max(self.lanes.capacity()).max(self.written.capacity()) > CAPACITY_KEPT {
+        if std::mem::take(&mut self.depth) != Depth::Nothing
+            && self.calls.capacity().max(self.lanes.len()) > CAPACITY_KEPT
+        {
             *self = Self::default();
         }
-        self.depth = Depth::Nothing;
+        self.last_number = 0;
         self.last_detached = None;
         self.is_recovering = false;
-        self.written.clear();
+        if !self.written.is_empty() {
+            self.written = HashMap::default();
+        }
     }
 }

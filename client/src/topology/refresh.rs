@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     #[inline]
-    pub(super) fn ensure_refresher(&self) {
+    pub(crate) fn ensure_refresher(&self) {
         if !self.has_refresher.load(Ordering::Relaxed) {
             self.start_refresher();
         }

@@ -6,11 +6,13 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use nuthatch_client::cmd::StreamEntry;
 use nuthatch_client::{
-    BlockingClient, Client, Consumer, Credentials, Error, Event, LoadOptions, NearCache, Subscription,
+    BlockingClient, Client, Consumer, Credentials, Error, Event, LoadOptions, NearCache, Script,
+    Subscription, cmd,
 };
 use nuthatch_harness::{Relay, TIMEOUT, eventually};
 use tokio::sync::watch;
@@ -82,6 +84,7 @@ impl Application {
             // A standalone server forgets its users when it restarts.
             set_user(deployment, &self.password.borrow());
         }
+        self.check_order();
         self.check_subscriptions(deployment);
         let (cache, serial, key) = (&self.cache, self.serial, name("cached"));
         let id = cache.xadd(name("jobs"), [("n", serial)]).expect("the client adds a job");
@@ -98,6 +101,30 @@ impl Application {
                 && cache.client().statistics().cache_hits > hits
         });
         self.check_cache_aside();
+    }
+
+    /// These are the first calls since the deployment has changed, so they meet its redirections and closed connections.
+    fn check_order(&self) {
+        let (client, key) = (self.cache.client(), name("order"));
+        let script = Script::new(format!("return redis.call('INCR', KEYS[1]) -- {}", self.serial));
+        let increment = async |way: usize| match way % 4 {
+            0 => client.run(script.call([&key], cmd::NONE)).await,
+            1 => client.transaction([&key], |_| std::future::ready(Ok(cmd::incr(&key)))).await,
+            2 => client.batch(cmd::incr(&key)).await,
+            _ => client.incr(&key).await,
+        };
+        eventually("joined calls succeed", || {
+            let calls =
+                async { tokio::join!(biased; join_all((0..12).map(increment)), client.get_as::<i64>(&key)) };
+            let (results, read) = self.cache.block_on(calls);
+            let sums = Vec::from_iter(results.iter().flatten().copied());
+            assert!(sums.is_sorted(), "{results:?}");
+            sums.len() == results.len()
+                && read.is_ok_and(|read| {
+                    assert_eq!(read, sums.last().copied());
+                    true
+                })
+        });
     }
 
     /// The source has the present serial number in one row, and lacks the other.
