@@ -49,14 +49,15 @@ static ACQUIRE: LazyLock<Script> = LazyLock::new(|| {
     ))
 });
 
-/// Further ARGV: the value, its time to live, and the digest of the stale value that it replaces. With 0, that is deleted.
+/// Further ARGV: the value, its time to live, and the digest of the stale value that it replaces. With 0, the key is
+/// deleted. It is written even then, because a server tracks a key until it changes.
 static STORE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(format!(
         "{READ}
         if holder ~= ARGV[1] then return end
         if not value or (not fresh and redis.sha1hex(value) == ARGV[6]) then
-            if ARGV[5] == '0' then redis.call('DEL', KEYS[1])
-            else redis.call('SET', KEYS[1], ARGV[4], 'PX', ARGV[5]) end
+            redis.call('SET', KEYS[1], ARGV[4], 'PX', ARGV[5] == '0' and '1000' or ARGV[5])
+            if ARGV[5] == '0' then redis.call('DEL', KEYS[1]) end
         end
         redis.call('DEL', KEYS[2])"
     ))

@@ -54,6 +54,9 @@ impl Index {
 
     /// The calls of a phase before that place, the nearest first.
     pub(super) fn before(&self, phase: Phase, place: Place) -> impl Iterator<Item = Place> {
-        self.0[phase as usize].iter().rev().copied().skip_while(move |&other| other > place)
+        let places = &self.0[phase as usize];
+        let is_last = places.back().is_none_or(|&last| last < place);
+        let end = if is_last { places.len() } else { places.partition_point(|&other| other < place) };
+        places.range(..end).rev().copied()
     }
 }

@@ -203,6 +203,8 @@ async fn not_found_has_its_own_ttl(deployment: Deployment) -> Outcome {
     };
     let forgetting = LoadOptions::new(HOUR);
     let options = forgetting.not_found_for(HOUR / 6);
+    assert_eq!(optional("none", forgetting, None).await?, None);
+    assert!(deployment.iter().all(|node| node.number("tracking_total_keys") == 0));
     assert_eq!(
         (optional("a", forgetting, None).await?, optional("a", options, Some(1)).await?),
         (None, Some(1))

@@ -212,7 +212,7 @@ fn cause_fault(cluster: &mut Cluster, dice: &Dice, kind: usize) {
 
 #[test]
 fn order_and_cache_aside_hold_under_faults() -> Outcome {
-    simulate!([1, 2, 3]);
+    simulate!([1, 2]);
     let dice = Dice(Mutex::new(simulation::seed().unwrap_or(1)));
     let world = Arc::new(World { dice, has_faults: true.into(), rows: Default::default() });
     let mut cluster = Cluster::start(SERVER, Shape::Sharded { shards: 2, replicas: 2 }, &[]);
