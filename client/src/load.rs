@@ -89,8 +89,8 @@ impl LoadOptions {
         Self { lease: lease.max(Duration::from_millis(3)), ..self }
     }
 
-    /// How long a caller waits for the loads of others before it runs its own loader; 30 seconds by default. A stale value
-    /// gets another loader after this long, too. The first load to finish is stored.
+    /// How long a caller waits for the loads of others before it runs its own loader; 30 seconds by default. A caller that finds
+    /// an older load does not wait, and reloads a stale value too. The first load to finish is stored.
     pub fn max_wait(self, max_wait: Duration) -> Self {
         Self { max_wait, ..self }
     }

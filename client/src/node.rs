@@ -139,12 +139,15 @@ impl Node {
             return None;
         }
         let mut limit = self.environment.options.connect_timeout;
-        // A load that cannot be tracked is only not stored.
-        if need == Need::Growth || profile == Profile::Tracking {
-            limit = limit.min(GROWTH_TIMEOUT + 4 * *lock(&self.status.connect_time));
+        if need == Need::Growth {
+            limit = limit.min(self.growth_timeout());
         }
         let observer = (profile == Profile::Tracking).then(|| Box::new(Arc::clone(&self.environment)) as _);
         Some(self.spawn(self.connect_within(profile, limit), observer))
+    }
+
+    pub(crate) fn growth_timeout(&self) -> Duration {
+        GROWTH_TIMEOUT + 4 * *lock(&self.status.connect_time)
     }
 
     /// Gives up the connections that had no call since the last time. Each pool keeps one.

@@ -12,11 +12,12 @@ use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 use std::thread::ThreadId;
+use std::time::Duration;
 
 use foldhash::HashMap;
 use foldhash::fast::FixedState;
 use nuthatch_proto::slot::Slot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use self::job::Detach;
 pub(crate) use self::job::Job;
@@ -25,6 +26,8 @@ pub(crate) use self::line::{Lane, Link, OnEnd, Scope, Turn};
 use crate::lock;
 
 const SHARDS: usize = 64;
+/// See [`Order::keep_place`].
+const STALL_MAX: Duration = Duration::from_millis(100);
 
 /// The task that makes a call, or the thread if the call runs outside any task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -162,6 +165,26 @@ impl Order {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         Job::new(|job| call(self.insert(Caller::current(), scope, Some(job))))
+    }
+
+    /// Gives the calls that `calls` makes one place. No other task can drive `calls`, so later calls pass if it makes none for
+    /// [`STALL_MAX`]: it may be waiting for them, or not be polled until they end.
+    pub(crate) async fn keep_place<F: Future>(&self, scope: Scope, calls: F) -> F::Output {
+        let mut enclosure = None;
+        // It runs only once a call waits.
+        let _watchdog = self.run(Scope { may_stall: true, ..scope }, |ticket| {
+            enclosure = Some(ticket.enclosure());
+            async move {
+                while !ticket.entry.with_line(Line::end_stall) {
+                    sleep(STALL_MAX).await;
+                }
+                std::future::pending::<()>().await;
+            }
+        });
+        match enclosure {
+            Some(enclosure) => ENCLOSURE.scope(enclosure, calls).await,
+            None => calls.await,
+        }
     }
 
     /// Takes a place that only the ticket's owner can leave.
@@ -330,13 +353,17 @@ impl Ticket {
 
     /// Gives the calls that `calls` makes this ticket's place. Later calls go on waiting for the ticket.
     pub(crate) fn enclose<F: Future>(&self, calls: F) -> impl Future<Output = F::Output> + use<F> {
+        ENCLOSURE.scope(self.enclosure(), calls)
+    }
+
+    fn enclosure(&self) -> Enclosure {
         // Inside another enclosure there is no position before this one, and the outer ticket keeps the place.
         if self.position.is_some() {
             self.step_aside();
         }
         let position = self.position.unwrap_or(self.entry.number - 1);
         let shard = Arc::as_ptr(&self.entry.shard).addr();
-        ENCLOSURE.scope(Enclosure { shard, caller: self.entry.caller, position }, calls)
+        Enclosure { shard, caller: self.entry.caller, position }
     }
 }
 

@@ -144,7 +144,8 @@ impl Client {
     ) -> Result<Frame, Error> {
         let mut course = Course::default();
         let mut previous: Option<Box<Result<Frame, Error>>> = None;
-        let result = loop {
+        let mut has_run = false;
+        let mut result = loop {
             let turn = if sent.is_some() { Some(Turn::default()) } else { ticket.turn(deadline).await };
             let Some(turn) = turn else {
                 let failure = previous.and_then(|result| result.err()).filter(|_| planned.is_none());
@@ -162,7 +163,7 @@ impl Client {
             {
                 break result.map_err(Error::overtaken);
             }
-            let may_move = sent.is_none() && !target.replica && !request.is_ordered_by_key;
+            let may_move = sent.is_none() && (turn.home.is_some() || request.slot.is_none());
             if let Some(home) =
                 may_move.then(|| self.cluster.home_of(&target.node)).filter(|&home| Some(home) != turn.home)
             {
@@ -217,6 +218,7 @@ impl Client {
                 Next::Attempt(next, pause, error) => (next, pause, Err(error)),
             };
             if request.writes && may_have_run(&result) {
+                has_run = true;
                 ticket.wrote(&request.slots());
             }
             ticket.retry();
@@ -224,6 +226,9 @@ impl Client {
             previous = Some(Box::new(result));
             Box::pin(self.cluster.pause(pause)).await;
         };
+        if has_run && let Err(error) = &mut result {
+            error.mark_unknown();
+        }
         ticket.finish(may_have_run(&result));
         result
     }

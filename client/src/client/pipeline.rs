@@ -167,6 +167,8 @@ impl Client {
         let mut results: Results = vec![None; requests.len()];
         let mut pending =
             Vec::from_iter(requests.iter().enumerate().map(|(index, request)| Pending::new(index, request)));
+        // The writes of which an attempt may have run.
+        let mut written = HashSet::new();
         while let Some(turn) = ticket.turn(deadline).await {
             pending.retain(|one| {
                 let may_be_overtaken =
@@ -220,17 +222,22 @@ impl Client {
             if pending.is_empty() {
                 break;
             }
-            let written = requests
-                .iter()
-                .zip(results.iter().flatten())
-                .filter(|(request, result)| request.writes && may_have_run(result));
-            ticket.wrote(&Vec::from_iter(written.flat_map(|(request, _)| request.slots())));
+            for (index, (request, result)) in requests.iter().zip(results.iter().flatten()).enumerate() {
+                if request.writes && may_have_run(result) && written.insert(index) {
+                    ticket.wrote(&request.slots());
+                }
+            }
             ticket.retry();
             self.cluster.pause(longest).await;
         }
         for one in pending {
             let failure = results[one.index].take().and_then(Result::err).filter(|_| one.target.is_none());
             results[one.index] = Some(Err(failure.unwrap_or_else(timed_out_in_line)));
+        }
+        for index in written {
+            if let Some(Err(error)) = &mut results[index] {
+                error.mark_unknown();
+            }
         }
         ticket.finish(results.iter().flatten().any(may_have_run));
         results

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::poll_immediate;
 use nuthatch_proto::slot::Slot;
-use tokio::time::Instant;
 
 use super::Client;
 use crate::atomicity::Atomicity;
 use crate::error::{Effect, Error, ErrorKind};
-use crate::order::{Caller, OnEnd, Scope, Ticket};
+use crate::options::ReadFrom;
+use crate::order::{OnEnd, Scope, Ticket};
 use crate::request::{Class, Request};
 
 impl Client {
@@ -19,13 +19,18 @@ impl Client {
             return Scope::all();
         }
         let (map_version, home) = self.cluster.homes();
+        // These follow no other call, so a task that mixes them with calls on other keys would pay a round trip for each.
+        let may_read_elsewhere =
+            request.suits_replica() && (self.settings.cached || self.settings.reads != ReadFrom::Primary);
+        let is_ordered_by_key =
+            request.is_ordered_by_key || request.class != Class::Plain || may_read_elsewhere;
         let mut scope = Scope {
-            home: home(request.slot).filter(|_| !request.is_ordered_by_key),
+            home: home(request.slot).filter(|_| !is_ordered_by_key),
             map_version,
             slots: request.slot.into_iter().collect(),
-            find_slots: None,
             only_reads: request.access.only_reads(),
             on_end: self.begin_write(std::slice::from_ref(request)),
+            ..Scope::default()
         };
         if !request.spec.is_some_and(|spec| spec.has_one_key() || spec.keys.is_empty())
             || request.parts.is_some()
@@ -61,19 +66,20 @@ impl Client {
     pub(super) async fn once_discovered<T>(&self, calls: impl Future<Output = T>) -> Result<T, Error> {
         let mut calls = std::pin::pin!(calls);
         if !self.cluster.is_discovered() {
-            let ticket = self.state.order.reserve(Caller::current(), Scope::all());
-            Box::pin(self.cluster.discover(self.deadline())).await?;
-            if let Some(output) = ticket.enclose(poll_immediate(&mut calls)).await {
+            let (cluster, deadline) = (Arc::clone(&self.cluster), self.deadline());
+            let first_poll = async {
+                let discover = |ticket: Ticket| async move {
+                    let _ticket = ticket;
+                    cluster.discover(deadline).await
+                };
+                self.state.order.run(Scope::default(), discover).await?;
+                Ok::<_, Error>(poll_immediate(&mut calls).await)
+            };
+            if let Some(output) = Box::pin(self.state.order.keep_place(Scope::all(), first_poll)).await? {
                 return Ok(output);
             }
         }
         Ok(calls.await)
-    }
-
-    /// Waits until the task's earlier calls that conflict with the request have ended.
-    pub(crate) async fn await_earlier(&self, request: &Request, deadline: Instant) -> Result<(), Error> {
-        let wait = |ticket: Ticket| async move { ticket.await_earlier(deadline).await };
-        self.state.order.run(self.scope(request), wait).await.then_some(()).ok_or_else(timed_out_in_line)
     }
 }
 

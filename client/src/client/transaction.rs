@@ -17,7 +17,7 @@ use crate::backoff::Backoff;
 use crate::batch::{Batch, Replies, Requests};
 use crate::connection::{Failure, Payload};
 use crate::node::{Lease, Purpose};
-use crate::order::{Caller, Scope, Ticket};
+use crate::order::{Scope, Ticket};
 use crate::pool::Access;
 use crate::reply::elements;
 use crate::request::{Class, Request};
@@ -61,7 +61,8 @@ impl Client {
     /// An optimistic transaction. `prepare` reads the watched keys and returns the commands to run atomically. It is
     /// called again whenever a key has changed meanwhile, until the deadline.
     ///
-    /// The task's later calls on the watched keys wait for the transaction, except those that `prepare` makes.
+    /// The task's later calls on the watched keys wait for the transaction, except those that `prepare` makes. They pass it
+    /// if it makes no call for over 100 ms, because `prepare` is slow or the task does not poll it.
     ///
     /// ```no_run
     /// # async fn example(client: nuthatch_client::Client) -> Result<(), nuthatch_client::Error> {
@@ -99,8 +100,7 @@ impl Client {
     ) -> Result<B::Output, E> {
         let request = watch_request(keys)?;
         let scope = Scope { slots: request.slots().into(), ..Scope::default() };
-        let ticket = self.state.order.reserve(Caller::current(), scope);
-        ticket.enclose(self.repeat_transaction(&request, prepare)).await
+        self.state.order.keep_place(scope, self.repeat_transaction(&request, prepare)).await
     }
 
     async fn repeat_transaction<B: Batch, E: From<Error>, F: Future<Output = Result<B, E>>>(
@@ -139,8 +139,16 @@ impl Client {
     }
 
     async fn start_watch(&self, request: &Request, deadline: Instant) -> Result<Watch, Error> {
-        self.await_earlier(request, deadline).await?;
-        self.cluster.discover(deadline).await?;
+        let (client, request) = (self.clone(), request.clone());
+        let call = self.state.order.run(self.scope(&request), |ticket| async move {
+            client.cluster.discover(deadline).await?;
+            ticket.turn_alone(deadline).await.ok_or_else(timed_out_in_line)?;
+            client.send_watch(&request, deadline).await
+        });
+        call.await
+    }
+
+    async fn send_watch(&self, request: &Request, deadline: Instant) -> Result<Watch, Error> {
         let purpose = Purpose { profile: self.durability().0, blocking: false };
         let (mut course, mut next) = (Course::default(), None);
         loop {
@@ -232,7 +240,8 @@ impl Watch {
         }
     }
 
-    async fn send(&self, request: Request) -> Result<Frame, Error> {
+    async fn send(&self, mut request: Request) -> Result<Frame, Error> {
+        request.is_ordered_by_key = true;
         let Inner { client, target, .. } = &*self.0;
         let span = trace::command(client, &request);
         span.node(&target.node);
@@ -279,6 +288,7 @@ impl Watch {
 fn watch_request(keys: impl ArgList) -> Result<Request, Error> {
     Ok(Request {
         repeatable: true,
+        is_ordered_by_key: true,
         access: Access::READ,
         ..Request::unchecked(Args::new("WATCH").args(keys))?
     })

@@ -69,8 +69,6 @@ pub(crate) struct Wire {
     pub(crate) login: Option<Credentials>,
     /// How long the server took to answer `HELLO`.
     pub(super) round_trip: Duration,
-    /// How many of the next replies nobody waits for.
-    ignored: usize,
     pub(crate) identity: Option<Identity>,
     /// Whether reading or writing has failed.
     pub(crate) is_broken: bool,
@@ -93,7 +91,6 @@ impl Wire {
             resp3: false,
             login: None,
             round_trip: Duration::ZERO,
-            ignored: 0,
             identity: None,
             is_broken: false,
             zone: None,
@@ -212,7 +209,7 @@ impl Wire {
         }
     }
 
-    /// Adds no round trip, and works on if the user lacks the permission.
+    /// Works on if the user lacks the permissions.
     async fn introduce(&mut self, hello: &Frame) -> Result<(), ErrorKind> {
         let commands: [(_, &[&str]); 3] = [
             ([7, 2], &["CLIENT", "SETINFO", "LIB-NAME", env!("CARGO_PKG_NAME")]),
@@ -220,12 +217,16 @@ impl Wire {
             ([6, 2], &["CLIENT", "INFO"]),
         ];
         let version = field(hello, "version").unwrap_or_default().split('.');
+        let mut sent = 0;
         for (since, command) in commands {
             // An older server would count the command as an error.
             if version.clone().map(|number| number.parse().unwrap_or(0_u32)).ge(since) {
                 self.send(command).await?;
-                self.ignored += 1;
+                sent += 1;
             }
+        }
+        for _ in 0..sent {
+            self.identity = Identity::parse(&self.reply().await?);
         }
         Ok(())
     }
@@ -238,6 +239,10 @@ impl Wire {
     /// Sends one command and reads its reply.
     pub(crate) async fn ask(&mut self, command: &[&str]) -> Result<Frame, ErrorKind> {
         self.send(command).await?;
+        self.reply().await
+    }
+
+    async fn reply(&mut self) -> Result<Frame, ErrorKind> {
         loop {
             let frame = self.frame().await?;
             if !matches!(frame, Frame::Push(_)) {
@@ -264,12 +269,7 @@ impl Wire {
                 let (read, frame) = self.decoder.decode(&self.input)?;
                 self.input.advance(read);
                 if let Some(frame) = frame {
-                    if self.ignored == 0 || matches!(frame, Frame::Push(_)) {
-                        return Poll::Ready(Ok(frame));
-                    }
-                    self.ignored -= 1;
-                    self.identity = Identity::parse(&frame);
-                    continue;
+                    return Poll::Ready(Ok(frame));
                 }
             }
             if self.input.is_empty() && self.input.try_reclaim(BUFFER_KEPT) {

@@ -4,10 +4,11 @@
 //! A caller that has waited long enough loads under the holder's token, and the first to finish stores. Taking the lease away
 //! instead would keep a key uncached for as long as its loads are slow.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{OptionFuture, join};
 use nuthatch_proto::slot::{SLOT_COUNT, Slot, hash_tag};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -16,18 +17,24 @@ use tokio::time::sleep;
 use super::cache::Cache;
 use crate::args::millis;
 use crate::backoff::{after, random};
+use crate::connection::{Connection, Payload};
 use crate::order::{Caller, Scope};
 use crate::pool::Access;
+use crate::request::PING;
 use crate::{Args, Command, Effect, Error, FromReply, Script};
 
 const TOKEN_LEN: usize = 32;
+/// A server's `timeout` closes no connection that was idle for only a second.
+const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(1);
 /// How often a release is tried, each time for a deadline.
 const RELEASES_MAX: usize = 5;
 
 /// ARGV of every script: the token, the stale period, and the digest of a value that counts as missing. After its token, a lease
-/// has the value's time to live when the last load began, which serves as a clock.
-const READ: &str = "local lease, value = redis.call('GET', KEYS[2]), redis.call('GET', KEYS[1])
-    local holder = lease and lease:sub(1, 32)
+/// has the age that its newest load will have when it expires.
+const READ_LEASE: &str = "local lease = redis.call('GET', KEYS[2])
+    local holder, lease_left = lease and lease:sub(1, 32), redis.call('PTTL', KEYS[2])
+    local age = (lease and tonumber(lease:sub(33)) or lease_left) - lease_left";
+const READ_VALUE: &str = "local value = redis.call('GET', KEYS[1])
     if value and ARGV[3] ~= '' and redis.sha1hex(value) == ARGV[3] then value = false end
     local left = redis.call('PTTL', KEYS[1])
     local fresh = value and (left < 0 or left >= tonumber(ARGV[2]))";
@@ -35,14 +42,14 @@ const READ: &str = "local lease, value = redis.call('GET', KEYS[2]), redis.call(
 /// Further ARGV: the lease's duration, and the longest wait. Returns a [`Status`]. A large value would delay other calls.
 static ACQUIRE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(format!(
-        "{READ}
+        "{READ_LEASE} {READ_VALUE}
         local loads = not fresh and (not holder or holder == ARGV[1])
         if loads then
             holder = ARGV[1]
-            redis.call('SET', KEYS[2], holder .. left, 'PX', ARGV[4])
-        elseif value and not fresh and math.abs((tonumber(lease:sub(33)) or left) - left) > tonumber(ARGV[5]) then
+            redis.call('SET', KEYS[2], holder .. ARGV[4], 'PX', ARGV[4])
+        elseif not fresh and age > tonumber(ARGV[5]) then
             loads = true
-            redis.call('SET', KEYS[2], holder .. left, 'KEEPTTL')
+            redis.call('SET', KEYS[2], holder .. lease_left, 'KEEPTTL')
         end
         if loads then return {{holder, 1, value and redis.sha1hex(value), false}} end
         return {{not fresh and holder or '', 0, value and '', value and #value <= 16384 and value}}"
@@ -53,7 +60,7 @@ static ACQUIRE: LazyLock<Script> = LazyLock::new(|| {
 /// deleted. It is written even then, because a server tracks a key until it changes.
 static STORE: LazyLock<Script> = LazyLock::new(|| {
     Script::new(format!(
-        "{READ}
+        "{READ_LEASE} {READ_VALUE}
         if holder ~= ARGV[1] then return end
         if not value or (not fresh and redis.sha1hex(value) == ARGV[6]) then
             redis.call('SET', KEYS[1], ARGV[4], 'PX', ARGV[5] == '0' and '1000' or ARGV[5])
@@ -65,9 +72,12 @@ static STORE: LazyLock<Script> = LazyLock::new(|| {
 
 /// Further ARGV: the lease's new duration. With 0, it is released.
 static RENEW: LazyLock<Script> = LazyLock::new(|| {
-    Script::new(
-        "if (redis.call('GET', KEYS[2]) or ''):sub(1, 32) == ARGV[1] then redis.call('PEXPIRE', KEYS[2], ARGV[4]) end",
-    )
+    Script::new(format!(
+        "{READ_LEASE}
+        if holder ~= ARGV[1] then return end
+        if ARGV[4] == '0' then redis.call('DEL', KEYS[2])
+        else redis.call('SET', KEYS[2], holder .. (age + ARGV[4]), 'PX', ARGV[4]) end"
+    ))
 });
 
 /// For each slot, the lowest number that hashes to it.
@@ -151,8 +161,7 @@ impl<'a> Lease<'a> {
 
     pub(super) async fn acquire(&mut self) -> Result<Status, Error> {
         let options = &self.cache.options;
-        let duration = options.lease;
-        let claim = self.call(&ACQUIRE, (millis(duration), millis(options.max_wait)));
+        let claim = self.call(&ACQUIRE, (millis(options.lease), millis(options.max_wait)));
         // If the reply never arrives, the lease may have been granted.
         self.holder = Some(Caller::current());
         let result =
@@ -167,18 +176,29 @@ impl<'a> Lease<'a> {
         }
         self.token = token;
         self.stale = digest.unwrap_or_default();
-        if is_held {
-            // In a task of its own, because the loader may block.
-            let (client, renew) = (self.cache.client.clone(), self.call::<()>(&RENEW, (millis(duration),)));
-            self.renewal.spawn(async move {
-                loop {
-                    sleep(duration / 3).await;
-                    // A lost lease only means that the value will not be stored.
-                    let _ = client.run(renew.clone()).await;
-                }
-            });
-        }
         Ok(Status::Granted)
+    }
+
+    /// Keeps the lease, and the connection that tracks the key, which a server would close when idle.
+    pub(super) fn renew(&mut self, tracking: Option<Arc<Connection>>) {
+        let duration = self.cache.options.lease;
+        let client = self.cache.client.clone();
+        let renew = self.holder.map(|_| self.call::<()>(&RENEW, (millis(duration),)));
+        // In a task of its own, because the loader may block.
+        self.renewal.spawn(async move {
+            loop {
+                sleep(RENEWAL_PERIOD_MAX.min(duration / 3)).await;
+                let ping = tracking.as_ref().map(|connection| {
+                    connection.call(Payload::new(Bytes::from_static(PING), 1), client.deadline())
+                });
+                // A failure only means that the value will not be stored.
+                join(
+                    OptionFuture::from(ping),
+                    OptionFuture::from(renew.clone().map(|renew| client.run(renew))),
+                )
+                .await;
+            }
+        });
     }
 
     /// Stores the value if possible, and ends the lease.

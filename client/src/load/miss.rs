@@ -179,9 +179,10 @@ fn refuses_writes(error: &Error) -> bool {
 }
 
 impl<'a> Permit<'a> {
-    async fn with(mut self: Box<Self>, lease: Lease<'a>) -> Box<Self> {
-        self.lease = Some(lease);
+    async fn with(mut self: Box<Self>, mut lease: Lease<'a>) -> Box<Self> {
         self.tracking = Tracking::start(self.cache, &self.key).await;
+        lease.renew(self.tracking.as_ref().and_then(Tracking::connection));
+        self.lease = Some(lease);
         self
     }
 

@@ -1,9 +1,11 @@
 //! Notices any write to a key during its load, by `CLIENT TRACKING`. A script cannot see one that has left the key as it was.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nuthatch_proto::slot::Slot;
+use tokio::time::timeout;
 
 use super::cache::Cache;
 use crate::changes::Watcher;
@@ -30,12 +32,14 @@ impl<'a> Tracking<'a> {
         let cluster = &cache.client.cluster;
         let node = cluster.target(Some(Slot::of_key(key)));
         let connection = node.shared(Profile::Tracking);
+        // A load does not wait long for a handshake. If that goes on, it serves later loads.
+        let limit = if connection.is_established() { Duration::MAX } else { node.growth_timeout() };
         let watcher = cluster.environment.changes.watch(key);
         let mut tracking =
             Self { cache, key: key.clone(), watcher, writes_before: 0, source: Some((node, connection)) };
         for _ in 0..STARTS_MAX {
             tracking.writes_before = tracking.watcher.writes();
-            match tracking.check().await {
+            match timeout(limit, tracking.check()).await.ok()? {
                 Ok(true) => return Some(tracking),
                 Ok(false) => {}
                 Err(error) if matches!(error.kind(), ErrorKind::Handshake(_)) => tracking.source = None,
@@ -43,6 +47,10 @@ impl<'a> Tracking<'a> {
             }
         }
         None
+    }
+
+    pub(super) fn connection(&self) -> Option<Arc<Connection>> {
+        self.source.as_ref().map(|(_, connection)| Arc::clone(connection))
     }
 
     /// Whether the key is unchanged. The read has the server track it, and its reply follows the invalidations of all earlier writes.

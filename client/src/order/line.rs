@@ -56,6 +56,8 @@ pub(crate) struct Scope {
     /// Finds all slots of a call with several keys. Most calls never need them.
     pub(crate) find_slots: Option<Box<dyn FnOnce() -> Vec<Slot> + Send>>,
     pub(crate) only_reads: bool,
+    /// It encloses calls that the user's task drives.
+    pub(crate) may_stall: bool,
     pub(crate) on_end: Option<OnEnd>,
 }
 
@@ -110,6 +112,8 @@ pub(super) struct Call {
     pub(super) holds: usize,
     /// Whether its ticket was dropped.
     has_ended: bool,
+    /// Whether it has enclosed a call since it was last checked for a stall.
+    is_active: bool,
     waker: Option<Waker>,
     job: Option<Weak<dyn Detach>>,
 }
@@ -211,11 +215,15 @@ impl Line {
         let number = self.last_number;
         let place = Place { position: position.unwrap_or(number), number };
         let state = State::Waiting { may_follow: true };
-        let call = Call { scope, place, state, holds: 0, has_ended: false, waker: None, job };
+        let call =
+            Call { scope, place, state, holds: 0, has_ended: false, is_active: true, waker: None, job };
         if self.depth != Depth::Nothing {
             call.reindex(None, call.phase(), self.depth, &mut self.lanes);
         }
         self.calls.insert(number, call);
+        if let Some(outer) = position.and_then(|position| self.calls.get_mut(&(position + 1))) {
+            outer.is_active = true;
+        }
         number
     }
 
@@ -317,6 +325,22 @@ impl Line {
                 .collect(),
             None => self.calls.values_mut().filter_map(|call| call.job.take()).collect(),
         }
+    }
+
+    /// Returns whether the call has stalled. If so, all that can stall step aside, because the next would hold up the line again.
+    pub(super) fn end_stall(&mut self, number: u64) -> bool {
+        let encloses_call = self.calls.values().any(|call| call.place.position == number - 1);
+        let Some(call) = self.calls.get_mut(&number).filter(|call| call.phase().is_some()) else {
+            return true;
+        };
+        if std::mem::replace(&mut call.is_active, encloses_call) || encloses_call {
+            return false;
+        }
+        let numbers = self.calls.iter().filter(|(_, call)| call.scope.may_stall).map(|(&number, _)| number);
+        for number in Vec::from_iter(numbers) {
+            self.update(number, |call| call.state = State::Aside);
+        }
+        true
     }
 
     pub(super) fn retry(&mut self, number: u64) {

@@ -255,6 +255,7 @@ async fn any_large_reply_is_isolated(deployment: Deployment) -> Outcome {
             ))
             .await?;
         let patient = client.with_deadline(HOUR);
+        link.delay("large", Duration::from_millis(2500));
         let slow = tokio::spawn(async move {
             if line != "load" {
                 return patient.command(&Vec::from_iter(line.split(' '))).await.is_ok();
@@ -262,7 +263,7 @@ async fn any_large_reply_is_isolated(deployment: Deployment) -> Outcome {
             let options = LoadOptions::new(HOUR).stale_for(2 * HOUR);
             patient.get_or_load("k", options, || async { Ok::<_, Error>(1) }).await.is_ok()
         });
-        link.delay("large", Duration::from_millis(2500));
+        link.await_delay().await;
         let mut others = JoinSet::new();
         for _ in 0..5 {
             let client = client.clone();

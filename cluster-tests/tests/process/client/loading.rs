@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join_all};
 use nuthatch_client::cmd::ExpireIf;
 use nuthatch_client::{Effect, LoadError, LoadOptions, NearCache, cmd};
@@ -19,7 +20,7 @@ use super::{Deployment, HOUR, Kind, Outcome, eventually};
 against!(all: a_load_never_hides_a_newer_value, many_keys_take_one_load, not_found_has_its_own_ttl,
     a_write_that_leaves_no_trace_keeps_a_load_out, a_hung_loader_blocks_no_key, a_value_can_be_stale_for_ever);
 against!(standalone: waiting_is_bounded, the_loader_serves_while_the_cache_is_down, the_near_cache_saves_reads,
-    a_cancelled_call_leaves_no_lease, a_frozen_cache_costs_one_deadline);
+    a_cancelled_call_leaves_no_lease, a_frozen_cache_costs_one_deadline, a_load_outlasts_the_idle_timeout);
 
 async fn a_load_never_hides_a_newer_value(deployment: Deployment) -> Outcome {
     let (client, other) = (deployment.client().await, deployment.client().await);
@@ -98,11 +99,17 @@ async fn a_hung_loader_blocks_no_key(deployment: Deployment) -> Outcome {
     assert_eq!(tokio::try_join!(load(&client, "missing", options, 2), patient)?, (2, 2));
     assert_eq!(other.get_as("missing").await?, Some(2));
 
+    // Each of these callers gives up before it has waited that long.
+    let _hung = begin_load(&client, "impatient", options).await;
+    let is_loaded = async || timeout(max_wait / 4, load(&other, "impatient", options, 2)).await.is_ok();
+    eventually("one of them loads", is_loaded).await;
+    assert_eq!(other.get_as("impatient").await?, Some(2));
+
     // The first loader is only slow. The second, which hangs too, keeps the others from loading.
     let options = options.stale_for(HOUR);
     other.run(cmd::set_for("stale", 1, HOUR / 2)).await?;
     let (finish, slow) = begin_load(&client, "stale", options).await;
-    sleep(max_wait).await;
+    sleep(max_wait * 11 / 10).await;
     let _hung = timeout(10 * max_wait, begin_load(&other, "stale", options)).await?;
     assert_eq!(load(&other, "stale", options.max_wait(HOUR / 60), 9).await?, 1);
     finish.send(2).expect("the loader waits");
@@ -113,6 +120,15 @@ async fn a_hung_loader_blocks_no_key(deployment: Deployment) -> Outcome {
     eventually("it is refreshed", async || load(&other, "stale", options, 3).await.is_ok_and(|n| n == 3))
         .await;
     assert_eq!(client.get_as("stale").await?, Some(3));
+    Ok(())
+}
+
+async fn a_load_outlasts_the_idle_timeout(deployment: Deployment) -> Outcome {
+    deployment[0].ok("CONFIG SET timeout 2");
+    let client = deployment.client().await;
+    let slowly = || sleep(Duration::from_secs(20)).map(|()| Ok::<_, Infallible>(1));
+    client.get_or_load("k", LoadOptions::new(HOUR), slowly).await?;
+    assert_eq!(client.get_as("k").await?, Some(1));
     Ok(())
 }
 

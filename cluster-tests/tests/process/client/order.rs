@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use nuthatch_client::{Client, Durability, Effect, Error, Script, cmd};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio::{join, try_join};
 
@@ -17,7 +19,8 @@ against!(all: a_full_queue_keeps_the_order, a_missing_script_keeps_its_place, a_
     a_transaction_keeps_its_place, a_call_that_is_not_polled_holds_up_no_other);
 against!(clusters: levels_of_durability_keep_the_order, redirections_keep_the_order);
 against!(standalone: retries_keep_the_order, a_late_write_replaces_no_later_one, a_cancelled_pop_takes_no_later_job,
-    a_read_sees_the_write_that_was_retried, joined_calls_share_their_round_trips);
+    a_read_sees_the_write_that_was_retried, joined_calls_share_their_round_trips,
+    a_transaction_that_stalls_holds_up_no_call, a_write_outlives_its_broken_connection);
 
 const KEY: &str = KEYS[0];
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -179,7 +182,7 @@ async fn a_cancelled_pop_takes_no_later_job(deployment: Deployment) -> Outcome {
 
 async fn a_read_sees_the_write_that_was_retried(deployment: Deployment) -> Outcome {
     let (server, client) = (&deployment.nodes[0], deployment.client().await);
-    let primary = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let primary = TcpListener::bind("127.0.0.1:0").await?;
     for in_batch in [false, true] {
         server.ok("SET k old");
         server.ok(&format!("REPLICAOF 127.0.0.1 {}", primary.local_addr()?.port()));
@@ -212,5 +215,72 @@ async fn joined_calls_share_their_round_trips(deployment: Deployment) -> Outcome
     };
     // The deadline allows 20 round trips.
     assert_eq!(try_join_all((0..500).map(call)).await?, Vec::from_iter((0..500).map(|n| n / 2 + 1)));
+
+    let cached = client.cached();
+    let call = async |n: i64| match n % 4 {
+        0 => client.run(cmd::set(n, 1)).await,
+        1 => cached.get("other").await.map(drop),
+        2 => client.blpop([n], 10 * MILLISECOND).await.map(drop),
+        _ => client.transaction([n], |_| std::future::ready(Ok(cmd::set(n, 1)))).await,
+    };
+    try_join_all((0..200).map(call)).await?;
+    Ok(())
+}
+
+async fn a_transaction_that_stalls_holds_up_no_call(deployment: Deployment) -> Outcome {
+    let client = Client::builder([deployment[0].address().to_string()]).connect_lazy()?;
+    let mut read = pin!(client.mget(&[KEY]));
+    assert!((&mut read).now_or_never().is_none());
+    client.incr(KEY).await?;
+
+    let transaction = |_| client.transaction([KEY], |_| std::future::ready(Ok(cmd::incr(KEY))));
+    let mut transactions = stream::iter(0..12).map(transaction).buffered(4);
+    while transactions.try_next().await?.is_some() {
+        client.get(KEY).await?;
+    }
+    let slow = client.transaction([KEY], |_| sleep(2 * SECOND).map(|()| Ok(cmd::incr(KEY))));
+    assert_eq!(try_join!(biased; slow, client.get_as(KEY))?, (14, Some(13)));
+    Ok(())
+}
+
+/// A proxy closes the client's side of a new connection, and forwards its first write later.
+async fn a_write_outlives_its_broken_connection(deployment: Deployment) -> Outcome {
+    let (listener, server) = (TcpListener::bind("127.0.0.1:0").await?, deployment[0].address());
+    let client = Client::builder([listener.local_addr()?.to_string()]).connect_lazy()?;
+    let forward = move |mut client: TcpStream| async move {
+        let mut server = TcpStream::connect(server).await?;
+        let mut buffer = vec![0; 4096];
+        loop {
+            let mut reply = [0; 4096];
+            tokio::select! {
+                len = server.read(&mut reply) => match len? {
+                    0 => return std::io::Result::Ok(()),
+                    len => client.write_all(&reply[..len]).await?,
+                },
+                len = client.read(&mut buffer) => {
+                    let request = &buffer[..len?];
+                    if request.is_empty() || request.ends_with(b"outdated\r\n") {
+                        drop(client);
+                        sleep(400 * MILLISECOND).await;
+                        return server.write_all(request).await;
+                    }
+                    server.write_all(request).await?;
+                }
+            }
+        }
+    };
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(forward(client));
+        }
+    });
+    for command in [cmd::set(KEY, "outdated"), cmd::set(KEY, "outdated").idempotent()] {
+        assert_eq!(client.run(command).await.expect_err("it is cut off").effect(), Effect::Unknown);
+        client.set(KEY, "later").await?;
+        sleep(SECOND).await;
+        assert_eq!(deployment[0].run(&format!("GET {KEY}")), "later");
+        deployment.disconnect_clients();
+        sleep(SECOND).await;
+    }
     Ok(())
 }

@@ -51,6 +51,10 @@ impl SlowLink {
         Client::builder([self.relay.address().to_string()])
     }
 
+    pub(super) async fn await_delay(&self) {
+        super::eventually("the text comes", async || self.rule.lock().is_none()).await;
+    }
+
     pub(super) fn delay(&self, text: &'static str, pause: Duration) {
         assert_eq!(self.rule.lock().replace((text, pause)), None, "the last text never came");
     }
