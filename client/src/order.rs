@@ -1,6 +1,6 @@
 //! Keeps the calls of each task in the order of their first poll.
 //!
-//! Every call takes a [`Ticket`] in its task's [`line`], and waits for its [`Turn`] before each attempt. A write that was
+//! Every call takes a [`Ticket`] in its task's [`Line`], and waits for its [`Turn`] before each attempt. A write that was
 //! given up keeps its place through a [`Hold`], until no server can run it any more.
 
 mod index;

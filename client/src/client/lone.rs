@@ -31,6 +31,7 @@ struct Sent {
     span: trace::Span,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would cost nearly every call an allocation")]
 enum Stage {
     /// With the waker of its last poll.
     Alone(Sent, Answer, Option<Waker>),
