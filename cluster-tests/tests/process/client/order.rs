@@ -156,8 +156,7 @@ async fn a_late_write_replaces_no_later_one(deployment: Deployment) -> Outcome {
                     .is_ok()
             })
             .await;
-            let may_kill =
-                !client.command(&["ACL", "WHOAMI"]).await?.as_text().is_some_and(|user| user == "limited");
+            let may_kill = client.command(&["ACL", "WHOAMI"]).await?.as_text() != Some("limited");
             assert!(!may_kill || delay == 2 || Instant::now() + 13 * SECOND < lands, "{way}: a long wait");
             tokio::time::sleep_until((lands + SECOND).into()).await;
             assert_eq!(server.run(&format!("GET {KEY}")), "later", "{way}, {delay} s");
