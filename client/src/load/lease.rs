@@ -203,8 +203,18 @@ impl<'a> Lease<'a> {
 
     /// Stores the value if possible, and ends the lease.
     pub(super) async fn store(&mut self, value: &Bytes, lifetime: Duration) {
-        let store = self.call::<()>(&STORE, (value, millis(lifetime), &self.stale));
-        if self.cache.run(&self.keys[0], store).await.is_ok() {
+        self.end(self.call(&STORE, (value, millis(lifetime), &self.stale))).await;
+    }
+
+    /// Ends the lease, if the caller holds it, before a later call can find it.
+    pub(super) async fn release(&mut self) {
+        if self.holder.is_some() {
+            self.end(self.call(&RENEW, (0,))).await;
+        }
+    }
+
+    async fn end(&mut self, script: Command<()>) {
+        if self.cache.run(&self.keys[0], script).await.is_ok() {
             self.holder = None;
         }
     }

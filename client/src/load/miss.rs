@@ -196,6 +196,8 @@ impl<'a> Permit<'a> {
             let ttl = if value == NOT_FOUND { options.not_found_for } else { Some(options.ttl) };
             lease.store(&value, ttl.map_or(Duration::ZERO, |ttl| options.lifetime(ttl))).await;
             current_until = Instant::now();
+        } else if let Some(lease) = &mut self.lease {
+            lease.release().await;
         }
         if self.lease.is_some() || self.leader.is_some() {
             let token = self.lease.as_ref().map(|lease| &lease.token);

@@ -66,6 +66,7 @@ async fn a_write_that_leaves_no_trace_keeps_a_load_out(deployment: Deployment) -
     other.run(cmd::set_for("deleted", 3, HOUR / 2)).await?;
     finish.send(1).expect("the loader waits");
     assert_eq!((outdated.await??, client.get_as("deleted").await?), (1, Some(3)));
+    assert_eq!(client.keys("*:lease*").await?, [] as [&str; 0]);
 
     let (finish, outdated) = begin_load(&client, "missing", options).await;
     assert_eq!(client.del(&["missing"]).await?, 0);

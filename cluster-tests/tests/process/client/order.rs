@@ -258,7 +258,7 @@ async fn a_write_outlives_its_broken_connection(deployment: Deployment) -> Outco
                 },
                 len = client.read(&mut buffer) => {
                     let request = &buffer[..len?];
-                    if request.is_empty() || request.ends_with(b"outdated\r\n") {
+                    if request.is_empty() || request.windows(8).any(|text| text == b"outdated") {
                         drop(client);
                         sleep(400 * MILLISECOND).await;
                         return server.write_all(request).await;
