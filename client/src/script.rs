@@ -18,7 +18,7 @@ use crate::{ArgList, Args, Client, Command, Error, ErrorKind, FromReply, ToArg};
 /// # }
 /// ```
 ///
-/// In a [`Batch`](crate::Batch) the source is always sent, so that the script keeps its place in the order.
+/// In a [`Batch`](crate::Batch), and among other calls of its task, the source is sent too, so that the script keeps its place in the order.
 #[derive(Debug, Clone)]
 pub struct Script {
     source: Arc<[u8]>,

@@ -244,37 +244,30 @@ impl Client {
         arguments: impl Fn(&T) -> [&[u8]; N],
         last: Option<&Bytes>,
     ) -> Vec<(Vec<usize>, Result<Frame, Error>)> {
-        let parts = self.once_discovered(self.split_by_slot(name, items, arguments, last)).await;
-        parts.unwrap_or_else(|error| vec![(Vec::new(), Err(error))])
-    }
-
-    async fn split_by_slot<T, const N: usize>(
-        &self,
-        name: &str,
-        items: &[T],
-        arguments: impl Fn(&T) -> [&[u8]; N],
-        last: Option<&Bytes>,
-    ) -> Vec<(Vec<usize>, Result<Frame, Error>)> {
-        let sharded = self.cluster.is_sharded();
-        let (mut members, mut commands) = (Vec::<Vec<usize>>::new(), Vec::new());
-        let mut of_slot: HashMap<Option<Slot>, usize> = HashMap::new();
-        for (index, item) in items.iter().enumerate() {
-            let arguments = arguments(item);
-            let group = *of_slot.entry(sharded.then(|| Slot::of_key(arguments[0]))).or_insert_with(|| {
-                members.push(Vec::new());
-                commands.push(Args::new(name));
-                commands.len() - 1
-            });
-            members[group].push(index);
-            arguments.iter().for_each(|argument| commands[group].push(argument));
-        }
-        let requests: Vec<_> =
-            commands.into_iter().map(|command| Request::from_args(command.args(last))).collect();
-        let writes = requests.iter().flatten().any(|request| request.writes);
-        let mut replies = self.execute_all(requests).await;
-        if writes {
-            mark_partial_write(&mut replies);
-        }
-        members.into_iter().zip(replies).collect()
+        let split = async {
+            let sharded = self.cluster.is_sharded();
+            let (mut members, mut commands) = (Vec::<Vec<usize>>::new(), Vec::new());
+            let mut of_slot: HashMap<Option<Slot>, usize> = HashMap::new();
+            for (index, item) in items.iter().enumerate() {
+                let arguments = arguments(item);
+                let group =
+                    *of_slot.entry(sharded.then(|| Slot::of_key(arguments[0]))).or_insert_with(|| {
+                        members.push(Vec::new());
+                        commands.push(Args::new(name));
+                        commands.len() - 1
+                    });
+                members[group].push(index);
+                arguments.iter().for_each(|argument| commands[group].push(argument));
+            }
+            let requests: Vec<_> =
+                commands.into_iter().map(|command| Request::from_args(command.args(last))).collect();
+            let writes = requests.iter().flatten().any(|request| request.writes);
+            let mut replies = self.execute_all(requests).await;
+            if writes {
+                mark_partial_write(&mut replies);
+            }
+            members.into_iter().zip(replies).collect()
+        };
+        self.once_discovered(split).await.unwrap_or_else(|error| vec![(Vec::new(), Err(error))])
     }
 }

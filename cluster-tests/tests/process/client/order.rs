@@ -161,7 +161,6 @@ async fn a_late_write_replaces_no_later_one(deployment: Deployment) -> Outcome {
             tokio::time::sleep_until((lands + SECOND).into()).await;
             assert_eq!(server.run(&format!("GET {KEY}")), "later", "{way}, {delay} s");
         }
-        drop(client);
     }
     Ok(())
 }
